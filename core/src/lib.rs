@@ -52,13 +52,14 @@
 //!
 //! # Where is it added?
 //!
-//! - **A kind of checker:** a file in `config/checker/`, and its row in `config/checker.rs`. If it
-//!   asks the machine something new: `probe.rs`, and the answer in `runtime-linux/src/probe.rs`.
+//! - **A kind of checker:** a file in `config/checker/`, with its attributes; its `mod` line and the
+//!   last row of the table in `config/checker.rs`. If it asks the machine something new:
+//!   `probe.rs`, and the answer in `runtime-linux/src/probe.rs`.
 //! - **An attribute of `userconfig.xml`:** its row in `config/schema/module.rs`, its field in
 //!   `config/module.rs`, its reader in `config/module/ELEMENT.rs`. If it may change while the
 //!   module runs: `.live()` on its row, and a constant in `fixed` of `config/difference.rs`. Nodes
 //!   of two releases work together only if they compute one signature for a file:
-//!   `config/signature.rs`.
+//!   `config/signature.rs` says what a new field has to do for that.
 //! - **A command:** a function in its group's file in `runtime/src/cli/`; its variant, and its arm
 //!   in `execute_on`, both in `runtime/src/cli.rs`. `not_remote` in `runtime/src/cli/hosts.rs` says
 //!   whether `-H` may send it to other nodes.

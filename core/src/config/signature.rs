@@ -1,4 +1,9 @@
 //! A number that is equal on two nodes exactly if they were configured alike.
+//!
+//! The digests are taken over the encoding of the types, so a new field would change them for every
+//! file, and a node would refuse its peer of the release before. A release that adds a field must
+//! digest the earlier shape of that type, and append the field only where it differs from its
+//! default. `config/tests/signature.rs` pins the first release's digests.
 
 use serde::Serialize;
 
@@ -11,8 +16,8 @@ const PRIME: u64 = 0x0000_0100_0000_01b3;
 /// Digest of everything both nodes of a module must agree about while they run.
 ///
 /// What may change under a running module is left out: the nodes need not change at one instant.
-/// Stable across machines and restarts for one version of the types. Not a protection against
-/// forgery: configurations arrive over authenticated channels.
+/// Stable across machines and releases. Not a protection against forgery:
+/// configurations arrive over authenticated channels.
 pub fn signature(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
     digest(&(cluster, fixed(module)))
 }
