@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{resource::ResourceStatus, time::Instant};
@@ -25,7 +26,9 @@ pub struct ChecksRecord {
 }
 
 /// A maintenance switch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum MaintenanceSwitch {
     /// Watching processes and services.
@@ -50,7 +53,7 @@ impl MaintenanceSwitch {
 }
 
 /// Positions of the maintenance switches. They outlive a restart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SwitchPositions {
     /// Processes and services are watched.
     pub errd: bool,
@@ -69,7 +72,7 @@ impl Default for SwitchPositions {
 }
 
 /// The loop guard as it is shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LoopStatus {
     /// Detections counted in the present window.
     pub count: u32,
@@ -84,7 +87,7 @@ pub struct LoopStatus {
 }
 
 /// A rule that holds a module or is about to act.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleStatus {
     pub rule: String,
     /// Its action, as rules write it: `wait`, `stopstart` ...
@@ -96,7 +99,7 @@ pub struct RuleStatus {
 }
 
 /// The checks of a module as they are shown.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChecksStatus {
     /// Every resource, sorted by name.
     pub resources: Vec<ResourceStatus>,

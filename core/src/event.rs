@@ -1,6 +1,7 @@
 //! Typed events: log lines, console, metrics and the checkers of the simulator all read these
 //! values.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
 };
 
 /// Why a detection orders an action, and how many there were before.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cause {
     /// The part of Havre, or the program, that found it.
     pub detector: String,
@@ -26,7 +27,7 @@ pub struct Cause {
 }
 
 /// Who ordered an action.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Actor {
     /// A command of an administrator.
     Administrator,
@@ -81,7 +82,7 @@ impl Actor {
 }
 
 /// What is done to a module, in the words of the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 // The names are the words of the log.
 pub enum ModuleAction {
@@ -102,7 +103,9 @@ pub enum ModuleAction {
 }
 
 /// How much an event matters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 pub enum EventLevel {
     /// `D`: for developers.
     Debug,
@@ -118,14 +121,14 @@ pub enum EventLevel {
     Critical,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// The module concerned; `None` for the node itself.
     pub module: Option<ModuleId>,
     pub kind: EventKind,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum EventKind {
     /// The local role or colour changed.
     StateChanged {

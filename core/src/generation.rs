@@ -9,6 +9,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
@@ -18,7 +19,9 @@ use crate::ids::NodeId;
 pub const ANCESTORS_MAX: usize = 16;
 
 /// Why a generation was begun.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 pub enum Origin {
     /// An administrator forced this node to be primary (`prim`).
     Forced,
@@ -29,7 +32,9 @@ pub enum Origin {
 }
 
 /// The name of one stretch of history. Two generations are the same only if all fields are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 pub struct Generation {
     /// How many generations came before on this line.
     pub number: u32,
@@ -47,7 +52,9 @@ impl fmt::Display for Generation {
 }
 
 /// What a node knows of its own copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 pub enum CopyState {
     /// Never held the module's data.
     Blank,
@@ -71,7 +78,7 @@ impl CopyState {
 }
 
 /// The durable record of a copy's history.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Lineage {
     /// The generation the copy belongs to; `None` for a blank copy.
     pub current: Option<Generation>,

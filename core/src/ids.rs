@@ -9,7 +9,7 @@ macro_rules! id {
         $(#[$doc])*
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize,
-            Deserialize,
+            Deserialize, schemars::JsonSchema,
         )]
         pub struct $name(pub $inner);
 

@@ -15,6 +15,7 @@
 //! - [`checks`]: detect, decide, repair.
 //! - [`farm`]: which member takes which clients.
 //! - [`replication`]: both ends of the data path, marks, resynchronisation.
+//! - [`verdict`]: is the application safe right now, by what all nodes say?
 //!
 //! **Vocabulary**: what machines, runtime, configuration and simulator say to each other
 //! - [`effect`]: facts that reach a node, and its orders. [`event`]: its news. [`status`]: its
@@ -48,6 +49,7 @@
 //! | What is copied after an interruption? | `replication/source/resync.rs` | `begin_pass` |
 //! | What does a failed checker lead to? | `checks/failover.rs` | `look` |
 //! | When do repairs give up? | `checks/loopguard.rs` | `detected` |
+//! | Is a mirror protected? | `verdict/mirror.rs` | `weakness` |
 //! | Which node of a farm takes a client? | `farm/buckets.rs` | `owner` |
 //!
 //! # Where is it added?
@@ -96,4 +98,5 @@ pub mod status;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 pub mod time;
+pub mod verdict;
 pub mod wire;

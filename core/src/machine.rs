@@ -4,7 +4,7 @@
 //! inputs, orders leave through [`Out`]. A machine alone is a function of its configuration, its
 //! seed and its inputs, which is what makes the simulator and the replay of a journal possible.
 
-use crate::time::Instant;
+use crate::{status::NodeStatus, time::Instant};
 
 /// A deciding part: takes facts, pushes orders, and says when it wants to be woken.
 pub trait Machine {
@@ -29,6 +29,12 @@ pub trait Machine {
     /// Everything this machine knows, as [`image`](crate::image) encodes it: a journal of its
     /// inputs begins with it. `None`, the default: no journal is kept.
     fn image(&self) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// The status of a machine that is a node. Looking is no step: it changes nothing, and takes no
+    /// room in the journal. `None`, the default: the machine must be asked with an input.
+    fn observe(&self, _now: Instant) -> Option<NodeStatus> {
         None
     }
 }

@@ -10,7 +10,6 @@ pub mod mirror;
 pub mod pair;
 pub mod procedure;
 pub mod record;
-pub mod refusal;
 pub mod runner;
 pub mod script;
 pub mod sequence;

@@ -94,6 +94,10 @@ mutants! {
     WakesTooEarly,
     /// A shared checker makes a healthy application wait although no node reaches the target.
     SharedIgnored,
+    /// The verdict is "protected" while the secondary is still being resynchronised.
+    VerdictTrustsHalfCopy,
+    /// The verdict is "protected" although the witness that a takeover needs is silent.
+    VerdictIgnoresWitness,
 }
 
 #[cfg(feature = "mutants")]

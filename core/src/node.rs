@@ -249,7 +249,7 @@ impl Node {
     fn asked(&mut self, now: Instant, request: RequestId, command: Command, out: &mut Out<Effect>) {
         match command {
             Command::Status => {
-                let answer = Answer::Status(self.status(now));
+                let answer = Answer::Status(self.status(now).for_journal());
                 out.push(Effect::Answer { request, answer });
             }
             Command::Configure { .. } | Command::Install { .. } | Command::Remove { .. } => {
@@ -485,6 +485,10 @@ impl Machine for Node {
 
     fn image(&self) -> Option<Vec<u8>> {
         crate::image::encode(self)
+    }
+
+    fn observe(&self, now: Instant) -> Option<NodeStatus> {
+        Some(self.status(now))
     }
 }
 

@@ -2,9 +2,12 @@
 //! checkers of the simulator all read.
 
 mod reason;
+mod refusal;
+mod safeguards;
 
 use std::{fmt, net::IpAddr, time::Duration};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -15,10 +18,23 @@ use crate::{
 };
 
 pub use reason::StateReason;
+pub use refusal::{OrderRefusal, OrderStatus};
+pub use safeguards::{Arbiter, MirrorSafeguards};
 
 /// Role of a module on one node, with the names that SafeKit gives them.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "UPPERCASE")]
 pub enum State {
@@ -65,7 +81,18 @@ impl fmt::Display for State {
 
 /// Colour of a state: red, orange, green.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub enum Phase {
     /// Red: stopped or blocked.
@@ -88,7 +115,7 @@ impl fmt::Display for Phase {
 }
 
 /// Why a module waits. The text names the remedy.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum WaitReason {
     /// The module is starting or stopping.
     Transition,
@@ -194,7 +221,7 @@ impl fmt::Display for WaitReason {
 }
 
 /// Progress of a resynchronisation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ResyncProgress {
     /// Bytes known to need comparison or copying when this pass began.
     pub bytes_total: u64,
@@ -206,8 +233,18 @@ pub struct ResyncProgress {
     pub elapsed: Duration,
 }
 
+impl ResyncProgress {
+    /// Time until the end at the mean speed so far; `None` while there is no speed yet.
+    pub fn time_left(&self) -> Option<Duration> {
+        let bytes_left = u128::from(self.bytes_total.saturating_sub(self.bytes_done));
+        let scaled = bytes_left.checked_mul(self.elapsed.as_millis())?;
+        let left_ms = scaled.checked_div(u128::from(self.bytes_done))?;
+        u64::try_from(left_ms).ok().map(Duration::from_millis)
+    }
+}
+
 /// Data of this node that a resynchronisation after a split brain did not overwrite but kept.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct KeptAside {
     /// The directory.
     pub place: String,
@@ -216,7 +253,7 @@ pub struct KeptAside {
 }
 
 /// One module on one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModuleStatus {
     pub module: ModuleId,
     pub name: String,
@@ -258,10 +295,20 @@ pub struct ModuleStatus {
     pub starts: u64,
     /// Checkers, rules, loop guard, switches.
     pub checks: ChecksStatus,
+    /// Every order, and whether it would be carried out now; empty if the node's release does not
+    /// tell.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub orders: Vec<OrderStatus>,
+    /// The start script that failed, while the module goes on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_script: Option<String>,
+    /// `None` for a farm, and if the node's release does not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub safeguards: Option<MirrorSafeguards>,
 }
 
 /// How a farm shares its load, as this node sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FarmStatus {
     /// The member that decides who shares.
     pub leader: Option<NodeId>,
@@ -277,7 +324,7 @@ pub struct FarmStatus {
 }
 
 /// A member of a farm.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberStatus {
     pub node: NodeId,
     pub name: String,
@@ -285,7 +332,7 @@ pub struct MemberStatus {
 }
 
 /// How a member of a farm is counted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum MemberStanding {
     /// Not heard.
     Silent,
@@ -315,7 +362,7 @@ impl fmt::Display for MemberStanding {
 }
 
 /// How far a node is drained.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum DrainState {
     /// It takes new clients.
     #[default]
@@ -327,7 +374,7 @@ pub enum DrainState {
 }
 
 /// One load-balancing group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupStatus {
     pub name: String,
     /// Buckets of this node, of 256.
@@ -339,7 +386,7 @@ pub struct GroupStatus {
 }
 
 /// Another node of a module, as last heard.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerStatus {
     pub node: NodeId,
     pub name: String,
@@ -353,7 +400,7 @@ pub struct PeerStatus {
     pub links: Vec<(LinkId, String, bool)>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     pub node: NodeId,
     pub name: String,
@@ -369,8 +416,19 @@ pub struct NodeStatus {
     pub problems: Vec<String>,
 }
 
+impl NodeStatus {
+    /// The status as a journal knows it. Journals hold a digest of each answer, so fields that are
+    /// added to the status must stay out of its encoding, or stored journals would replay no more.
+    pub(crate) fn for_journal(mut self) -> Self {
+        for module in &mut self.modules {
+            (module.orders, module.failed_script, module.safeguards) = (Vec::new(), None, None);
+        }
+        self
+    }
+}
+
 /// A virtual address to be set, removed or announced.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VirtualIp {
     pub addr: IpAddr,
     /// Prefix length of a network in which the node has no other address; `None`: only the address

@@ -19,7 +19,7 @@ mod rejections;
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use havre_core::{
-    effect::{Answer, Effect, NodeInput, Outcome, Route, VolumeRequest},
+    effect::{Answer, Command, Effect, NodeInput, Outcome, Route, VolumeRequest},
     event::{Event, EventKind},
     ids::{Incarnation, NodeId, OpId, RequestId},
     machine::{Machine, Out},
@@ -290,6 +290,12 @@ where
     fn read(&mut self, now: Instant, letter: Option<InboxMessage>) -> bool {
         match letter {
             Some(InboxMessage::Ask { command, answer }) => {
+                if matches!(command, Command::Status)
+                    && let Some(status) = self.machine.observe(now)
+                {
+                    self.answer(now, answer, Answer::Status(status));
+                    return true;
+                }
                 let request = self.next_request;
                 self.next_request = request.next();
                 self.asked.insert(request, answer);
@@ -331,14 +337,9 @@ where
                         self.send(now, send.0, send.1, &send.2);
                     }
                 }
-                Effect::Answer { request, mut answer } => {
-                    if let Answer::Status(status) = &mut answer {
-                        status.problems.extend(self.rejections.present(now));
-                        status.problems.extend(self.net.problems());
-                    }
+                Effect::Answer { request, answer } => {
                     if let Some(asker) = self.asked.remove(&request) {
-                        // An asker that has gone away does not want the answer.
-                        let _ = asker.send(answer);
+                        self.answer(now, asker, answer);
                     }
                 }
                 Effect::Notify(event) => {
@@ -362,6 +363,15 @@ where
         if !guarded.is_empty() {
             self.os.guard(&guarded);
         }
+    }
+
+    fn answer(&mut self, now: Instant, asker: oneshot::Sender<Answer>, mut answer: Answer) {
+        if let Answer::Status(status) = &mut answer {
+            status.problems.extend(self.rejections.present(now));
+            status.problems.extend(self.net.problems());
+        }
+        // An asker that has gone away does not want the answer.
+        let _ = asker.send(answer);
     }
 
     fn send(

@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -27,7 +28,7 @@ const KEYS: [&str; 6] = ["ident", "name", "dir", "addr", "path", "regexpath"];
 const SHOWN_CHARS_MAX: usize = 60;
 
 /// One thing that differs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigurationChange {
     /// Where: the elements from the outside in, then the attribute; or a file of the module.
     pub place: String,

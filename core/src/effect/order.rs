@@ -1,5 +1,6 @@
 //! What a module, or its loop guard, can be told to do.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What can be done with a loop guard.
@@ -17,7 +18,7 @@ pub enum LoopGuardOrder {
 }
 
 /// Orders to a module. Only mirrors have roles to choose or swap; only farms are drained.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum ModuleOrder {
     /// Start; the role follows from the data.
     Start,
@@ -52,4 +53,26 @@ pub enum ModuleOrder {
     },
     /// Farm: take new clients again.
     Undrain,
+}
+
+impl ModuleOrder {
+    /// Every order, with every combination of its flags.
+    pub const ALL: [Self; 16] = [
+        Self::Start,
+        Self::Prim { full_resync: false, force: false },
+        Self::Prim { full_resync: false, force: true },
+        Self::Prim { full_resync: true, force: false },
+        Self::Prim { full_resync: true, force: true },
+        Self::Second { full_resync: false },
+        Self::Second { full_resync: true },
+        Self::Stop,
+        Self::Shutdown,
+        Self::ForceStop,
+        Self::Restart,
+        Self::StopStart,
+        Self::Swap,
+        Self::Drain { stop: false },
+        Self::Drain { stop: true },
+        Self::Undrain,
+    ];
 }

@@ -3,6 +3,7 @@
 
 use std::{fmt, net::IpAddr};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -26,7 +27,7 @@ pub struct PacketQuestion {
 }
 
 /// What the packet filter does with it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Explanation {
     /// The destination is no virtual address of the farm: the filter lets it pass.
     NotVirtual,

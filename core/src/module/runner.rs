@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 
 use super::{
     record::{OrderNumbers, RecordChange, RecordWriter},
-    refusal::OrderRefusal,
     script::{self, ScriptSettings},
     sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
 };
@@ -19,7 +18,7 @@ use crate::{
     ids::{OpId, RequestId},
     image::StaticText,
     machine::Out,
-    status::{Phase, State, StateReason, VirtualIp, WaitReason},
+    status::{OrderRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
     time::Instant,
 };
 

@@ -105,6 +105,16 @@ impl fmt::Debug for StateReason {
     }
 }
 
+impl schemars::JsonSchema for StateReason {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "StateReason".into()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        String::json_schema(generator)
+    }
+}
+
 impl Serialize for StateReason {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         if to.is_human_readable() { to.collect_str(self) } else { Self::serialize(self, to) }

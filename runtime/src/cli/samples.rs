@@ -51,5 +51,8 @@ pub(crate) fn module_status(name: &str) -> ModuleStatus {
         signature: 0xfeed,
         starts: 1,
         checks: ChecksStatus::default(),
+        orders: Vec::new(),
+        failed_script: None,
+        safeguards: None,
     }
 }

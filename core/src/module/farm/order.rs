@@ -5,8 +5,8 @@ use crate::{
     effect::{Effect, ModuleOrder},
     event::{Actor, EventKind, ModuleAction},
     machine::Out,
-    module::{procedure::StopGoal, refusal::OrderRefusal, runner::ModuleKind},
-    status::{DrainState, StateReason, WaitReason},
+    module::{procedure::StopGoal, runner::ModuleKind},
+    status::{DrainState, OrderRefusal, StateReason, WaitReason},
     time::Instant,
 };
 

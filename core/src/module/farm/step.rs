@@ -10,13 +10,12 @@ use crate::{
     machine::Out,
     module::{
         procedure::StopGoal,
-        refusal::OrderRefusal,
         runner::{ModuleKind, ProcedureRunner},
         script::ScriptSettings,
         sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
     },
     mutant::{self, Mutant},
-    status::{DrainState, Phase, State, StateReason, VirtualIp, WaitReason},
+    status::{DrainState, OrderRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
     time::Instant,
 };
 

@@ -7,7 +7,10 @@ use crate::{
     members::BUCKETS,
     members::MemberSlot,
     module::script,
-    status::{FarmStatus, GroupStatus, MemberStanding, MemberStatus, ModuleStatus, PeerStatus},
+    status::{
+        FarmStatus, GroupStatus, MemberStanding, MemberStatus, ModuleStatus, OrderStatus,
+        PeerStatus,
+    },
     wire::message::FarmSummary,
 };
 
@@ -95,6 +98,9 @@ impl FarmModule {
             // Added by the module's checks.
             starts: 0,
             checks: Default::default(),
+            orders: OrderStatus::all(|order| self.refusal(order)),
+            failed_script: self.runner.start_failed.map(str::to_owned),
+            safeguards: None,
         }
     }
 

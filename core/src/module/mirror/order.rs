@@ -13,12 +13,11 @@ use crate::{
         decide::RequestedRole,
         procedure::{self, StopGoal},
         record::RecordChange,
-        refusal::OrderRefusal,
         runner::{DeferredRequest, ModuleKind},
         sequence::{Goal, RunningProcedure},
     },
     quorum,
-    status::{State, StateReason, WaitReason},
+    status::{OrderRefusal, State, StateReason, WaitReason},
     time::Instant,
 };
 

@@ -13,13 +13,12 @@ use crate::{
     module::{
         procedure::{self, StopGoal},
         record::RecordChange,
-        refusal::OrderRefusal,
         runner::{ModuleKind, ProcedureRunner},
         script::ScriptSettings,
         sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
     },
     quorum,
-    status::{Phase, State, StateReason, VirtualIp, WaitReason},
+    status::{OrderRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
     time::Instant,
 };
 

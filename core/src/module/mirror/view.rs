@@ -4,7 +4,10 @@ use super::{FollowingProgress, Mirror, MirrorMode};
 use crate::{
     generation::CopyState,
     module::{script, sequence::Goal},
-    status::{ModuleStatus, PeerStatus, Phase, State, WaitReason},
+    quorum::policy::PolicyKind,
+    status::{
+        Arbiter, MirrorSafeguards, ModuleStatus, OrderStatus, PeerStatus, Phase, State, WaitReason,
+    },
     time::Instant,
     wire::message::MirrorSummary,
 };
@@ -157,6 +160,24 @@ impl Mirror {
             // Added by the module's checks.
             starts: 0,
             checks: Default::default(),
+            orders: OrderStatus::all(|order| self.refusal(order)),
+            failed_script: self.runner.start_failed.map(str::to_owned),
+            safeguards: Some(self.safeguards()),
+        }
+    }
+
+    fn safeguards(&self) -> MirrorSafeguards {
+        MirrorSafeguards {
+            arbiter: match self.settings.policy {
+                PolicyKind::None => Arbiter::Nobody,
+                PolicyKind::Ping => Arbiter::PingedHost,
+                PolicyKind::Lease => Arbiter::Witness,
+            },
+            replicated: self.settings.shape.replicated,
+            failover: self.settings.failover,
+            peer_failover: self.beat().map(|beat| beat.failover),
+            timeout: self.settings.timeout,
+            address_problem: self.no_address.clone(),
         }
     }
 }

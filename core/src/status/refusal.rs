@@ -1,8 +1,26 @@
 //! Why a module does not carry out an order, and what to do instead.
 
-use crate::status::{Phase, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+use super::{Phase, State};
+use crate::effect::ModuleOrder;
+
+/// Whether a module would carry out an order now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OrderStatus {
+    pub order: ModuleOrder,
+    /// Why not; `None`: it would.
+    pub refusal: Option<OrderRefusal>,
+}
+
+impl OrderStatus {
+    pub(crate) fn all(refusal: impl Fn(ModuleOrder) -> Option<OrderRefusal>) -> Vec<Self> {
+        ModuleOrder::ALL.map(|order| Self { order, refusal: refusal(order) }).into()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum OrderRefusal {
     /// It runs.
     Started(State, Phase),

@@ -1,0 +1,33 @@
+//! What decides whether a mirror survives a failure, besides the states of its two nodes.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Who is asked before a node goes on without its silent peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Arbiter {
+    /// Policy `none`.
+    Nobody,
+    /// Policy `ping`.
+    PingedHost,
+    /// Policy `lease`.
+    Witness,
+}
+
+/// The settings and findings of one node that a takeover depends on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MirrorSafeguards {
+    pub arbiter: Arbiter,
+    /// Whether files are replicated.
+    pub replicated: bool,
+    /// Whether this node takes over by itself, by configuration and maintenance switch.
+    pub failover: bool,
+    /// The same of the peer, from its heartbeats; `None` if it is not heard.
+    pub peer_failover: Option<bool>,
+    /// Silence after which the peer counts as lost.
+    pub timeout: Duration,
+    /// Why the virtual address could not be set here at the last attempt.
+    pub address_problem: Option<String>,
+}

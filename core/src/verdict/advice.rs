@@ -1,0 +1,66 @@
+//! Weak points that are worth a sentence, and do not change the protection.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Verdict, VerdictCause, evidence::Member};
+use crate::{resource::ResourceState, status::Arbiter};
+
+/// A weak point. The most urgent is the least.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum VerdictAdvice {
+    /// A member of a farm takes no clients; enough others do.
+    MemberMissing { node: String },
+    /// Only its heartbeats speak for this node.
+    Unasked { node: String },
+    /// A checker reports a failure where the application runs.
+    ResourceDown { node: String, resource: String },
+    /// Heartbeats arrive on other networks only.
+    NetworkDown { network: String },
+    /// A maintenance switch keeps a failure of the application from being noticed.
+    ChecksOff { node: String },
+    /// Files of a split brain wait for somebody to look at them.
+    KeptAside { node: String, place: String },
+    /// A cut network can make both nodes run.
+    NoWitness,
+}
+
+/// The most urgent first.
+pub(super) fn gather(verdict: &Verdict, members: &[Member<'_>]) -> Vec<VerdictAdvice> {
+    let mut advice = Vec::new();
+    for member in members {
+        let node = || member.name();
+        if matches!(&verdict.cause, VerdictCause::FarmShares { nodes } if !nodes.contains(&node()))
+        {
+            advice.push(VerdictAdvice::MemberMissing { node: node() });
+        }
+        let Some(status) = member.status() else {
+            advice.extend(member.shown.map(|_| VerdictAdvice::Unasked { node: node() }));
+            continue;
+        };
+        for resource in status.checks.resources.iter().filter(|_| member.serves()) {
+            let checked = !resource.name.is_own() || resource.name.class() == "proc";
+            if checked && resource.state == ResourceState::Down {
+                let resource = resource.name.to_string();
+                advice.push(VerdictAdvice::ResourceDown { node: node(), resource });
+            }
+        }
+        let links = status.peers.iter().filter(|peer| peer.alive).flat_map(|peer| &peer.links);
+        for (_, network, _) in links.filter(|(.., up)| !up) {
+            advice.push(VerdictAdvice::NetworkDown { network: network.clone() });
+        }
+        if !(status.checks.switches.errd && status.checks.switches.checker) {
+            advice.push(VerdictAdvice::ChecksOff { node: node() });
+        }
+        for kept in &status.kept_aside {
+            advice.push(VerdictAdvice::KeptAside { node: node(), place: kept.place.clone() });
+        }
+        if member.safeguards().is_some_and(|known| known.arbiter != Arbiter::Witness) {
+            advice.push(VerdictAdvice::NoWitness);
+        }
+    }
+    advice.sort();
+    advice.dedup();
+    advice
+}

@@ -1,0 +1,178 @@
+//! What is known of each node of a module: its own word, or else what its heartbeats told others.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{NodeStatement, VerdictCause};
+use crate::{
+    rules::RuleAction,
+    status::{MirrorSafeguards, ModuleStatus, PeerStatus, Phase, State, StateReason, WaitReason},
+};
+
+/// What one node says of one module.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Report<'a> {
+    pub(super) statement: NodeStatement<'a>,
+    pub(super) module: &'a ModuleStatus,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn of(module: &str, statement: NodeStatement<'a>) -> Option<Self> {
+        let module = statement.status.modules.iter().find(|status| status.name == module)?;
+        Some(Self { statement, module })
+    }
+
+    /// Names of the module's nodes.
+    pub(super) fn members(&self) -> BTreeSet<&'a str> {
+        match &self.module.farm {
+            Some(farm) => farm.members.iter().map(|member| member.name.as_str()).collect(),
+            None => {
+                let peers = self.module.peers.iter().map(|peer| peer.name.as_str());
+                peers.chain([self.node()]).collect()
+            }
+        }
+    }
+
+    /// How long the module had been in its state.
+    pub(super) fn steady_for(&self) -> Duration {
+        self.statement.at.since(self.module.since)
+    }
+
+    fn node(&self) -> &'a str {
+        &self.statement.status.name
+    }
+
+    fn heard(&self, node: &str) -> Option<&'a PeerStatus> {
+        self.module.peers.iter().find(|peer| peer.alive && peer.name == node)
+    }
+
+    /// Whether this may be the last word of a mirror's node that has died or handed over since:
+    /// it may have been said before `other` lost that node, or took its place.
+    fn is_overtaken_by(&self, other: &Self) -> bool {
+        let age = self.statement.age;
+        let both_serve = has_application(self.module.state) && has_application(other.module.state);
+        self.module.farm.is_none()
+            && age > other.statement.age
+            && age >= other.steady_for()
+            && self.heard(other.node()).is_some()
+            && (both_serve || other.heard(self.node()).is_none())
+    }
+}
+
+pub(super) fn has_application(state: State) -> bool {
+    matches!(state, State::Prim | State::Alone | State::Up)
+}
+
+/// One node of a module.
+#[derive(Debug)]
+pub(super) struct Member<'a> {
+    pub(super) name: &'a str,
+    pub(super) report: Option<Report<'a>>,
+    /// By its own word, or else by its heartbeats.
+    pub(super) shown: Option<(State, Phase)>,
+    /// Whether it gives any sign of life.
+    alive: bool,
+}
+
+impl<'a> Member<'a> {
+    /// `statements` are sorted by age, so that the latest hearsay counts.
+    pub(super) fn gather(
+        module: &str,
+        names: &BTreeSet<&'a str>,
+        statements: &[NodeStatement<'a>],
+    ) -> Vec<Self> {
+        let of_members = statements.iter().filter(|said| names.contains(said.status.name.as_str()));
+        let all: Vec<_> = of_members.filter_map(|said| Report::of(module, *said)).collect();
+        let stands = |report: &&Report<'a>| !all.iter().any(|other| report.is_overtaken_by(other));
+        let reports: Vec<_> = all.iter().filter(stands).copied().collect();
+        let member = |name: &'a str| {
+            let report = reports.iter().find(|report| report.node() == name).copied();
+            let lacks_module = statements.iter().any(|said| said.status.name == name)
+                && !all.iter().any(|report| report.node() == name);
+            let heard = reports.iter().find_map(|report| report.heard(name));
+            let hearsay = heard.and_then(|peer| peer.state).filter(|_| !lacks_module);
+            let shown = report.map(|own| (own.module.state, own.module.phase)).or(hearsay);
+            Self { name, report, shown, alive: report.is_some() || lacks_module || heard.is_some() }
+        };
+        names.iter().copied().map(member).collect()
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.name.to_owned()
+    }
+
+    pub(super) fn status(&self) -> Option<&'a ModuleStatus> {
+        self.report.map(|report| report.module)
+    }
+
+    pub(super) fn safeguards(&self) -> Option<&'a MirrorSafeguards> {
+        self.status()?.safeguards.as_ref()
+    }
+
+    pub(super) fn wait(&self) -> Option<&'a WaitReason> {
+        self.status()?.wait.as_ref()
+    }
+
+    /// Whether it says that no heartbeats of `other` arrive.
+    pub(super) fn misses(&self, other: &Self) -> bool {
+        self.report.is_some_and(|report| report.heard(other.name).is_none())
+    }
+
+    /// Whether the application has been started here, with success.
+    pub(super) fn serves(&self) -> bool {
+        matches!(self.shown, Some((state, Phase::Ready)) if has_application(state))
+            && self.status().is_none_or(|status| status.failed_script.is_none())
+    }
+
+    /// What is wrong with a node whose state looks right.
+    pub(super) fn defect(&self) -> Option<VerdictCause> {
+        let (status, node) = (self.status()?, self.name());
+        if let Some(script) = status.failed_script.clone() {
+            return Some(VerdictCause::StartFailed { node, script });
+        }
+        // A release that lists no orders tells of a failed script in this text only.
+        if let Some(problem) = status.problem.clone().filter(|_| status.orders.is_empty()) {
+            return Some(VerdictCause::Trouble { node, problem });
+        }
+        let rule = status.checks.rule.as_ref()?;
+        (rule.at.is_some() && rule.action != RuleAction::Wakeup.word())
+            .then(|| VerdictCause::CheckFails { node, resources: rule.resources.clone() })
+    }
+
+    /// Why this node does not play its part.
+    pub(super) fn obstacle(&self) -> VerdictCause {
+        let node = self.name();
+        match (self.shown, self.wait()) {
+            (None, _) if self.alive => VerdictCause::NotConfigured { node },
+            (None, _) => VerdictCause::Silent { node },
+            (Some((State::Stop, _)), _) => match self.status().and_then(involuntary_stop) {
+                Some(reason) => VerdictCause::GaveUp { node, reason },
+                None => VerdictCause::Stopped { node },
+            },
+            (_, Some(reason)) if *reason != WaitReason::Transition => {
+                VerdictCause::Waits { node, reason: reason.clone() }
+            }
+            (Some((State::Wait, Phase::NotReady)), None) => VerdictCause::WaitsUnasked { node },
+            _ => self.defect().unwrap_or(VerdictCause::Changing { node }),
+        }
+    }
+}
+
+/// Why the module stopped, if no person stopped it.
+fn involuntary_stop(status: &ModuleStatus) -> Option<String> {
+    // Reasons travel as text: judge by the text, so that all nodes come to the same verdict.
+    let text = status.reason.to_string();
+    let told = matches!(
+        StateReason::from(text.as_str()),
+        StateReason::Told(_) | StateReason::CouldNotStart
+    );
+    (told || status.checks.guard.reached).then_some(text)
+}
+
+/// Why none of these nodes serves.
+pub(super) fn standstill(members: &[&Member<'_>]) -> VerdictCause {
+    let obstacles: Vec<_> = members.iter().map(|member| member.obstacle()).collect();
+    if obstacles.iter().all(|cause| matches!(cause, VerdictCause::Stopped { .. })) {
+        return VerdictCause::AllStopped;
+    }
+    obstacles.into_iter().rev().max_by_key(VerdictCause::rank).unwrap_or(VerdictCause::AllStopped)
+}

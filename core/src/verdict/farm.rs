@@ -1,0 +1,70 @@
+//! The verdict of a farm, and of a light module, which is a farm of one: protected while two sound
+//! members share the clients.
+
+use super::{
+    Protection, Verdict, VerdictCause,
+    evidence::{Member, standstill},
+};
+use crate::status::MemberStanding;
+
+pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
+    let members: Vec<_> = members.iter().collect();
+    let serving: Vec<_> = members.iter().copied().filter(|member| member.serves()).collect();
+    if serving.is_empty() {
+        return Verdict::new(Protection::NotRunning, standstill(&members), &[]);
+    }
+    let shares = |member: &&Member<'_>| standing(member, member) == Some(MemberStanding::Sharing);
+    let mut judges: Vec<_> = serving.iter().copied().filter(shares).collect();
+    if let Some(cause) = split(&judges) {
+        return Verdict::new(Protection::Unprotected, cause, &serving);
+    }
+    if judges.is_empty() {
+        judges.clone_from(&members);
+    }
+    let (mut nodes, mut weaknesses) = (Vec::new(), Vec::new());
+    for member in members {
+        match weakness(member, &judges) {
+            Some(cause) => weaknesses.push(cause),
+            None => nodes.push(member.name()),
+        }
+    }
+    if nodes.len() >= 2 {
+        return Verdict::new(Protection::Protected, VerdictCause::FarmShares { nodes }, &serving);
+    }
+    let cause = weaknesses.into_iter().rev().max_by_key(VerdictCause::rank);
+    Verdict::new(Protection::Unprotected, cause.unwrap_or(VerdictCause::SingleServer), &serving)
+}
+
+/// How `judge` counts `member`; `None` if the judge does not answer.
+fn standing(judge: &Member<'_>, member: &Member<'_>) -> Option<MemberStanding> {
+    let members = &judge.status()?.farm.as_ref()?.members;
+    Some(members.iter().find(|counted| counted.name == member.name)?.standing)
+}
+
+/// Two members take clients, and neither hears the other. The last word of a dead member does not
+/// look like this: it still heard the others.
+fn split(sharing: &[&Member<'_>]) -> Option<VerdictCause> {
+    let strangers = |one: &Member<'_>| {
+        let apart = |other: &&&Member<'_>| one.misses(other) && other.misses(one);
+        sharing.iter().filter(|other| other.name != one.name).filter(apart).count()
+    };
+    let (count, node) = sharing.iter().map(|member| (strangers(member), member.name)).max()?;
+    (count > 0).then(|| VerdictCause::NotHeard { node: node.to_owned() })
+}
+
+/// Why a member could not take the clients of another; `None`: it could.
+fn weakness(member: &Member<'_>, judges: &[&Member<'_>]) -> Option<VerdictCause> {
+    if !member.serves() {
+        return Some(member.obstacle());
+    }
+    let standings = judges.iter().filter_map(|judge| standing(judge, member));
+    let mut standings = standings.chain(standing(member, member));
+    let node = member.name();
+    match standings.find(|standing| *standing != MemberStanding::Sharing) {
+        None => member.defect(),
+        Some(MemberStanding::Silent) => Some(VerdictCause::Silent { node }),
+        Some(MemberStanding::OtherConfiguration) => Some(VerdictCause::NotConfigured { node }),
+        Some(MemberStanding::Draining) => Some(VerdictCause::Drained { node }),
+        Some(_) => Some(VerdictCause::Changing { node }),
+    }
+}

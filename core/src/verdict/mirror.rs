@@ -1,0 +1,161 @@
+//! The verdict of a mirror. The worst finding wins: two primaries, a contradiction, nobody serves,
+//! a weakness.
+
+use std::time::Duration;
+
+use super::{
+    DataChoice, Protection, Verdict, VerdictCause, choice,
+    evidence::{Member, Report, has_application, standstill},
+};
+use crate::{
+    mutant::{self, Mutant},
+    status::{Arbiter, Phase, State, WaitReason},
+};
+
+const PRIMARY: Option<(State, Phase)> = Some((State::Prim, Phase::Ready));
+const SECONDARY: Option<(State, Phase)> = Some((State::Second, Phase::Ready));
+/// The default heartbeat time-out, for nodes whose release does not tell theirs.
+const TIMEOUT_ASSUMED: Duration = Duration::from_secs(30);
+
+pub(super) fn judge(pair: [&Member<'_>; 2]) -> Verdict {
+    if runs_twice(pair) {
+        let verdict = Verdict::new(Protection::RunsTwice, VerdictCause::TwoPrimaries, &pair);
+        return Verdict {
+            choice: choice::has_data(pair).then_some(DataChoice::Diverged),
+            ..verdict
+        };
+    }
+    if let Some(cause) = contradiction(pair) {
+        return Verdict::new(Protection::Unknown, cause, &[]);
+    }
+    match pair {
+        [primary, other] | [other, primary] if primary.serves() => running(primary, other),
+        _ => not_running(pair),
+    }
+}
+
+/// Whether both nodes had the application at one moment, for certain.
+fn runs_twice(pair: [&Member<'_>; 2]) -> bool {
+    let overlap = match pair.map(|member| member.report) {
+        [Some(one), Some(other)] => {
+            one.statement.age <= other.steady_for() && other.statement.age <= one.steady_for()
+        }
+        // The node that answers hears its rival.
+        _ => true,
+    };
+    overlap && pair.iter().all(|m| m.shown.is_some_and(|(state, _)| has_application(state)))
+}
+
+/// One node has long believed in a synchronised pair, and the other has not.
+fn contradiction(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
+    let reports = [pair[0].report?, pair[1].report?];
+    let timeouts = pair.iter().filter_map(|member| Some(member.safeguards()?.timeout));
+    let timeout = timeouts.max().unwrap_or(TIMEOUT_ASSUMED);
+    let oldest = reports[0].statement.age.max(reports[1].statement.age);
+    let lasts = reports.iter().all(|report| report.steady_for().saturating_sub(oldest) > timeout);
+    // A node that runs its scripts is between two states, however long they take.
+    let settled = reports.iter().all(|report| report.module.phase != Phase::Transient);
+    let fits = match reports.map(|report| report.module.state) {
+        [State::Prim, other] | [other, State::Prim] => other == State::Second,
+        // A primary stays ALONE until the witness knows of its secondary.
+        [State::Second, other] | [other, State::Second] => other == State::Alone,
+        _ => true,
+    };
+    let state =
+        |of: Report<'_>| (of.statement.status.name.clone(), of.module.state, of.module.phase);
+    (lasts && settled && !fits).then(|| VerdictCause::Contradiction { states: reports.map(state) })
+}
+
+fn running(primary: &Member<'_>, other: &Member<'_>) -> Verdict {
+    let Some(cause) = weakness(primary, other) else {
+        let cause = VerdictCause::PairReady { primary: primary.name(), secondary: other.name() };
+        return Verdict::new(Protection::Protected, cause, &[primary]);
+    };
+    let choice = (cause == VerdictCause::Diverged).then_some(DataChoice::Diverged);
+    Verdict { choice, ..Verdict::new(Protection::Unprotected, cause, &[primary]) }
+}
+
+/// Why the death of one node might stop the application; `None`: it would not.
+fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
+    let node = other.name();
+    match other.shown {
+        None | Some((State::Stop, _)) => return Some(other.obstacle()),
+        _ if primary.misses(other) || other.misses(primary) => {
+            return Some(VerdictCause::NotHeard { node });
+        }
+        Some((State::Second, _)) => {}
+        _ if other.wait() == Some(&WaitReason::Diverged) => return Some(VerdictCause::Diverged),
+        _ => return Some(other.obstacle()),
+    }
+    let trusted = mutant::active(Mutant::VerdictTrustsHalfCopy);
+    if other.shown != SECONDARY && !trusted {
+        return Some(catching_up(primary, other));
+    }
+    if let Some(cause) = silent_witness([primary, other]) {
+        return Some(cause);
+    }
+    if !in_sync(primary, other) && !trusted {
+        return Some(VerdictCause::Resynchronising { node, time_left: None });
+    }
+    let own_word = other.safeguards().map(|own| own.failover);
+    let heard = || primary.safeguards()?.peer_failover;
+    let switched = || other.status()?.checks.switches.failover;
+    if own_word.or_else(heard).or_else(switched) == Some(false) {
+        return Some(VerdictCause::FailoverOff { node });
+    }
+    if let Some(problem) = other.safeguards().and_then(|own| own.address_problem.clone()) {
+        return Some(VerdictCause::Trouble { node, problem });
+    }
+    primary.defect().or_else(|| other.defect())
+}
+
+/// Whether everything that either node says or hears tells of one synchronised pair.
+fn in_sync(primary: &Member<'_>, secondary: &Member<'_>) -> bool {
+    let agrees = |member: &Member<'_>, peer_state| {
+        member.status().is_none_or(|own| {
+            let current = own.lineage.current;
+            own.up_to_date
+                && own
+                    .peers
+                    .iter()
+                    .all(|peer| peer.state == peer_state && peer.generation == current)
+        })
+    };
+    primary.shown == PRIMARY && agrees(primary, SECONDARY) && agrees(secondary, PRIMARY)
+}
+
+fn catching_up(primary: &Member<'_>, secondary: &Member<'_>) -> VerdictCause {
+    let trouble = [secondary, primary].into_iter().find_map(|member| {
+        let problem = member.status()?.problem.clone()?;
+        Some(VerdictCause::Trouble { node: member.name(), problem })
+    });
+    let progress = [primary, secondary].into_iter().find_map(|member| member.status()?.resync);
+    let time_left = progress.and_then(|progress| progress.time_left());
+    trouble.unwrap_or(VerdictCause::Resynchronising { node: secondary.name(), time_left })
+}
+
+/// Whichever node survives needs the witness, so each one must reach it.
+fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
+    let safeguards = pair.iter().find_map(|member| member.safeguards());
+    let needed = safeguards.is_none_or(|known| known.arbiter == Arbiter::Witness)
+        && !mutant::active(Mutant::VerdictIgnoresWitness);
+    let unanswered = |member: &&Member<'_>| {
+        member.report.is_some_and(|report| report.statement.status.witness == Some(false))
+    };
+    let nodes: Vec<_> = pair.into_iter().filter(unanswered).map(Member::name).collect();
+    (needed && !nodes.is_empty()).then_some(VerdictCause::WitnessSilent { nodes })
+}
+
+fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
+    let choice = choice::needed(pair);
+    let cause = match choice {
+        Some(DataChoice::FirstStart) => VerdictCause::FirstStart,
+        Some(DataChoice::Diverged) => VerdictCause::Diverged,
+        _ => standstill(&pair),
+    };
+    // The witness still hears the node that is silent here.
+    let runs_elsewhere = pair.iter().any(|member| member.shown.is_none())
+        && matches!(cause, VerdictCause::Waits { reason: WaitReason::LeaseHeld(_), .. });
+    let protection = if runs_elsewhere { Protection::Unknown } else { Protection::NotRunning };
+    Verdict { choice, ..Verdict::new(protection, cause, &[]) }
+}
