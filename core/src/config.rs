@@ -12,6 +12,7 @@
 pub mod checker;
 pub mod cluster;
 pub mod difference;
+pub mod edit;
 pub mod error;
 mod macros;
 pub mod module;
