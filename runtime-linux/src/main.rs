@@ -52,6 +52,8 @@ struct LinuxCommands;
 impl Commands for LinuxCommands {
     type Platform = platform::LinuxPlatform;
 
+    const FURTHER: cli::FurtherCommands = havre_console::COMMANDS;
+
     fn platform(&self) -> Result<platform::LinuxPlatform> {
         platform::LinuxPlatform::new()
     }

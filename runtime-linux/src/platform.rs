@@ -21,7 +21,7 @@ use havre_core::{
 use havre_runtime::{
     agent::Inbox,
     cluster::ClusterMembership,
-    daemon::{DaemonContext, Platform},
+    daemon::{ConsoleContext, DaemonContext, Platform, RunningConsole},
     modules::{InstalledModule, ModuleFolders},
     net::{PeerAddresses, Peers},
     transport::{tls::StreamSecurity, udp},
@@ -216,6 +216,10 @@ impl Platform for LinuxPlatform {
         };
         let os = LinuxOs::start(parts).map_err(|error| anyhow::anyhow!(error));
         Ok(Rc::new(os.context("the modules cannot be prepared")?))
+    }
+
+    fn console(&self, context: ConsoleContext) -> Result<Option<RunningConsole>> {
+        havre_console::start(context).map(Some)
     }
 
     fn ready(&self) {

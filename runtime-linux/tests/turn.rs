@@ -14,7 +14,7 @@ use std::{
 
 /// Files whose names begin with one of these share a turn: they wait for states and words, and
 /// judge no times. Neighbours in the alphabet, or sharing would gain nothing.
-const SHARED: [&str; 3] = ["faults_", "health", "site_"];
+const SHARED: [&str; 4] = ["console_", "faults_", "health", "site_"];
 
 struct CurrentTurn {
     /// The file, or group of files, whose turn it is while one of its tests runs.

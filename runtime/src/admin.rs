@@ -4,16 +4,19 @@
 mod about;
 pub mod api;
 pub mod client;
-mod configuration;
+pub mod configuration;
+pub mod distribution;
 pub mod health;
 pub(crate) mod local;
 mod model;
 pub mod order;
-mod port;
+pub mod port;
 pub mod remote;
+pub mod sequence;
+pub mod thread;
 
 pub use self::about::NodeDescription;
 pub use self::model::{
-    ErrorReply, ExplainReply, InstalledEntry, LogReply, NodeNames, NodeSnapshot, RemovedModule,
-    StagedConfiguration,
+    ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict, NodeNames, NodeSnapshot,
+    RemovedModule, StagedConfiguration, VerdictSentences,
 };

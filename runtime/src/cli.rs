@@ -7,9 +7,11 @@ mod about;
 mod checks;
 mod cluster;
 mod config;
+mod daemon;
 mod distribute;
 pub mod documents;
 mod farm;
+mod further;
 mod hosts;
 mod kill;
 mod log;
@@ -26,32 +28,27 @@ mod together;
 mod wait;
 mod witness;
 
-pub use self::kill::{KillArgs, KillLevel};
+pub use self::{
+    further::FurtherCommands,
+    kill::{KillArgs, KillLevel},
+};
 
 use std::{
     ffi::OsString,
-    fmt,
     io::Write,
     path::{Path, PathBuf},
     process::ExitCode,
-    str::FromStr,
 };
 
 use anyhow::{Result, bail};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, FromArgMatches, Parser, Subcommand};
 
 use havre_core::{checks_record::MaintenanceSwitch, effect::ModuleOrder};
 
 use crate::{
-    admin::{
-        api::checks::LoopCommand, client::AdminClient, health::HEALTH_PORT_DEFAULT,
-        remote::ADMIN_PORT_DEFAULT,
-    },
-    daemon::{self, Platform, Ports},
-    events::{
-        shown,
-        trace::{self, TraceFormat},
-    },
+    admin::{api::checks::LoopCommand, client::AdminClient},
+    daemon::Platform,
+    events::{shown, trace},
     modules::check_name,
 };
 
@@ -68,6 +65,9 @@ pub const STATE_UNKNOWN: u8 = 255;
 pub trait Commands {
     /// The operating system's half of the daemon.
     type Platform: Platform;
+
+    /// The commands of crates above this one.
+    const FURTHER: FurtherCommands = FurtherCommands::NONE;
 
     /// Fails if the operating system lacks something that the daemon needs.
     fn platform(&self) -> Result<Self::Platform>;
@@ -128,7 +128,7 @@ enum CommandArguments {
     /// Run the daemon of this node (usually started by the service manager).
     #[command(after_help = "Usually: systemctl start havre\n\
         Example: havre --state-dir /tmp/node1 daemon --admin-port 9454 --health-port off")]
-    Daemon(DaemonArgs),
+    Daemon(daemon::DaemonArgs),
     /// Make a cluster, join one, or show it.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -292,55 +292,6 @@ enum CommandArguments {
     Holder(PassedArguments),
 }
 
-#[derive(Debug, Args)]
-struct DaemonArgs {
-    /// TCP port at which load balancers ask whether a module serves here (`/health/AM`), or `off`.
-    #[arg(
-        long,
-        value_name = "PORT",
-        env = "HAVRE_HEALTH_PORT",
-        default_value_t = OptionalPort(Some(HEALTH_PORT_DEFAULT))
-    )]
-    health_port: OptionalPort,
-    /// TCP port at which the other nodes give commands (`havre -H NODE ...`), the same on every
-    /// node, or `off`.
-    #[arg(
-        long,
-        value_name = "PORT",
-        env = "HAVRE_ADMIN_PORT",
-        default_value_t = OptionalPort(Some(ADMIN_PORT_DEFAULT))
-    )]
-    admin_port: OptionalPort,
-    /// How the daemon's own traces look (HAVRE_LOG selects what is traced).
-    #[arg(long, value_enum, default_value = "text")]
-    trace: TraceFormat,
-}
-
-/// A port, or none.
-#[derive(Debug, Clone, Copy)]
-struct OptionalPort(Option<u16>);
-
-impl FromStr for OptionalPort {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text.parse() {
-            _ if text == "off" => Ok(Self(None)),
-            Ok(0) | Err(_) => Err("must be a port from 1 to 65535, or off"),
-            Ok(port) => Ok(Self(Some(port))),
-        }
-    }
-}
-
-impl fmt::Display for OptionalPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(port) => port.fmt(f),
-            None => f.write_str("off"),
-        }
-    }
-}
-
 /// Arguments of `havre demo`.
 #[derive(Debug, Clone, Args)]
 pub struct DemoArgs {
@@ -392,15 +343,22 @@ pub fn run<C: Commands>(commands: &C, words: impl IntoIterator<Item = OsString>)
             return ExitCode::from(USAGE);
         }
     };
-    let cli = match CommandLine::try_parse_from(words) {
-        Ok(cli) => cli,
+    let parsed =
+        C::FURTHER.whole().try_get_matches_from(words).and_then(|matches| {
+            match C::FURTHER.execute(&matches) {
+                Some(done) => Ok(done),
+                None => CommandLine::from_arg_matches(&matches).map(|cli| execute(commands, cli)),
+            }
+        });
+    let done = match parsed {
+        Ok(done) => done,
         Err(error) => {
             // Printing fails only if the reader has gone away.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(FAILURE));
         }
     };
-    match execute(commands, cli) {
+    match done {
         Ok(code) => code,
         Err(error) => {
             complain(&shown::told(&error));
@@ -440,12 +398,7 @@ fn execute_on<C: Commands>(
     let dir = target.state_dir.as_path();
     let order = |args: &order::OrderArgs, order| together::give(target, &[], args, order);
     match command {
-        CommandArguments::Daemon(args) => {
-            trace::start(args.trace);
-            let ports = Ports { health: args.health_port.0, admin: args.admin_port.0 };
-            daemon::run(&commands.platform()?, dir, ports)?;
-            Ok(ExitCode::SUCCESS)
-        }
+        CommandArguments::Daemon(args) => daemon::run(commands, dir, args),
         CommandArguments::Cluster(command) => cluster::run(dir, command.clone()),
         CommandArguments::Module(command) => module::run(target, command.clone(), None),
         CommandArguments::Config(command) => config::run(dir, command.clone()),
@@ -489,7 +442,7 @@ fn execute_on<C: Commands>(
         CommandArguments::Paths => about::paths(dir),
         CommandArguments::Run(args) => about::run(dir, &args.words),
         CommandArguments::Kill(args) => commands.kill(args),
-        CommandArguments::Completions(args) => documents::completions(args),
+        CommandArguments::Completions(args) => documents::completions(args, C::FURTHER),
         CommandArguments::Witness(args) => {
             trace::start(args.trace);
             witness::run(dir, args, &commands.platform()?)
@@ -564,7 +517,7 @@ fn complain(text: &str) {
 }
 
 /// Prints a text that may come from elsewhere, with control characters made visible.
-fn print(text: &str) -> Result<()> {
+pub fn print(text: &str) -> Result<()> {
     print_as_it_is(&shown::lines(text))
 }
 

@@ -17,6 +17,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use axum::Router;
 use havre_core::{
     config::module::ModuleConfig,
     event::{Event, EventKind},
@@ -36,6 +37,7 @@ use crate::{
         health::{self, HealthBoard},
         local,
         remote::{self, RemoteNodes},
+        thread::ServiceThread,
     },
     agent::{self, AgentConfig, Inbox, InboxReceiver},
     cluster::{self, ClusterMembership},
@@ -65,6 +67,17 @@ pub trait Platform {
     fn clock(&self) -> fn() -> Instant;
 
     async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>>;
+
+    /// Starts the console, which this crate does not know; `None`: this program has none.
+    fn console(&self, _context: ConsoleContext) -> Result<Option<RunningConsole>> {
+        Ok(None)
+    }
+
+    /// Called on a machine that belongs to no cluster; returns when it has joined one, or when it
+    /// cannot be set up while the daemon runs.
+    async fn set_up(&self, _state_dir: &Path, _ports: Ports) -> Result<()> {
+        Ok(())
+    }
 
     /// Tells the service manager that the daemon works.
     fn ready(&self) {}
@@ -121,6 +134,23 @@ pub struct DaemonContext {
     pub inbox: Inbox,
 }
 
+/// What the console needs of the daemon.
+pub struct ConsoleContext {
+    pub api: Api,
+    pub membership: ClusterMembership,
+    pub ports: Ports,
+}
+
+/// A console under way; it ends when its thread is dropped.
+pub struct RunningConsole {
+    /// What it adds to the interface for root and the other nodes.
+    pub routes: Router,
+    pub thread: ServiceThread,
+}
+
+/// TCP port of the console unless the daemon is told otherwise.
+pub const CONSOLE_PORT_DEFAULT: u16 = 9452;
+
 /// TCP ports of the daemon, besides those of the modules. `None`: not served.
 #[derive(Debug, Clone, Copy)]
 pub struct Ports {
@@ -128,6 +158,8 @@ pub struct Ports {
     pub health: Option<u16>,
     /// Where the other nodes give commands; the same on every node.
     pub admin: Option<u16>,
+    /// Where browsers find the console.
+    pub console: Option<u16>,
 }
 
 /// Runs the daemon of a state directory on a runtime of its own.
@@ -144,11 +176,11 @@ pub fn run<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Result<
 
 async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Result<()> {
     let _lock = StateLock::take(state_dir)?;
-    let membership = ClusterMembership::load(state_dir)?;
+    let Some(membership) = membership(platform, state_dir, ports).await? else { return Ok(()) };
     let cluster = format!("{:016x}", membership.cluster().0);
     info!(node = membership.name(), cluster, "havre starts");
-    let board = HealthBoard::default();
-    let serving = ports.health.map(|port| health::HealthServer::start(port, board.clone()));
+    let board = HealthBoard::beside(ports.console);
+    let serving = ports.health.map(|port| health::start(port, board.clone()));
     let _serving = serving.transpose().context("cannot start the health check")?;
     let (inbox, letters) = agent::inbox();
     let neighbours = neighbours(&membership, ports)?.map(Arc::new);
@@ -162,7 +194,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     tokio::task::spawn_local(end::go_on(inbox.clone(), left));
     tokio::task::spawn_local(health::keep(board, inbox.clone()));
     let (reload, reloads) = mpsc::unbounded_channel();
-    let api = Api {
+    let mut api = Api {
         inbox: inbox.clone(),
         state_dir: state_dir.to_owned(),
         clock: platform.clock(),
@@ -170,15 +202,14 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         log,
         filters: live.os.filters(),
         neighbours,
+        console: Router::new(),
     };
-    let serving = serve_interface(api, membership.stream_security()?, ports)?;
+    let console = start_console(platform, &mut api, &membership, ports);
+    let serving = (serve_interface(api, membership.stream_security()?, ports)?, console);
     platform.ready();
     tokio::select! {
         biased;
-        ended = &mut agent => {
-            serving.abort();
-            return agent_ended(ended);
-        }
+        ended = &mut agent => return agent_ended(ended),
         () = attend(platform, reloads, &mut live) => {}
     }
     let end = end::end(platform, &inbox, &live.modules).await;
@@ -193,10 +224,43 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     }
     inbox.stop();
     let ended = agent.await;
-    serving.abort();
+    drop(serving);
     // Only after the agent has ended: it recorded the modules as stopped, and this corrects it.
     note();
     agent_ended(ended)
+}
+
+/// The membership of this machine, once it has one; `None` if the daemon is told to stop before.
+async fn membership<P: Platform>(
+    platform: &P,
+    state_dir: &Path,
+    ports: Ports,
+) -> Result<Option<ClusterMembership>> {
+    if matches!(ClusterMembership::load(state_dir), Err(cluster::ClusterError::NotMember(_))) {
+        tokio::select! {
+            biased;
+            joined = platform.set_up(state_dir, ports) => joined?,
+            () = platform.stop_requested() => return Ok(None),
+            () = watch(platform) => unreachable!("it never returns"),
+        }
+    }
+    Ok(Some(ClusterMembership::load(state_dir)?))
+}
+
+/// A console that cannot start must not keep the applications from being protected.
+fn start_console<P: Platform>(
+    platform: &P,
+    api: &mut Api,
+    membership: &ClusterMembership,
+    ports: Ports,
+) -> Option<ServiceThread> {
+    let context = ConsoleContext { api: api.clone(), membership: membership.clone(), ports };
+    let started = platform.console(context).inspect_err(|error| {
+        error!("no console and no alarms until the daemon is restarted: {error:#}");
+    });
+    let RunningConsole { routes, thread } = started.ok()??;
+    api.console = routes;
+    Some(thread)
 }
 
 /// What the daemon begins with.
@@ -324,15 +388,23 @@ fn neighbours(membership: &ClusterMembership, ports: Ports) -> Result<Option<Rem
     Ok(Some(RemoteNodes::new(config, node, security, port)))
 }
 
-fn serve_interface(
-    api: Api,
-    security: StreamSecurity,
-    ports: Ports,
-) -> Result<tokio::task::JoinHandle<()>> {
+/// On a thread of its own: handshakes and long answers must not hold up the agent.
+fn serve_interface(api: Api, security: StreamSecurity, ports: Ports) -> Result<ServiceThread> {
     let socket = local::socket(&api.state_dir);
-    let listener = local::listen(&socket);
-    let listener = listener.with_context(|| format!("cannot open {}", socket.display()))?;
-    Ok(tokio::spawn(async move {
+    let runtime = ServiceThread::runtime()?;
+    let listener = {
+        let _inside = runtime.enter();
+        local::listen(&socket)
+    };
+    let listener = match listener {
+        Ok(listener) => listener,
+        Err(error) => {
+            // A runtime that is merely dropped inside another one panics.
+            runtime.shutdown_background();
+            return Err(error).with_context(|| format!("cannot open {}", socket.display()));
+        }
+    };
+    Ok(ServiceThread::start_on(runtime, "interface", async move {
         let for_nodes = async {
             match ports.admin {
                 Some(port) => remote::serve(port, security, api::node_routes(api.clone())).await,
@@ -347,5 +419,5 @@ fn serve_interface(
             }
             () = for_nodes => error!("commands of other nodes are served no more"),
         }
-    }))
+    })?)
 }

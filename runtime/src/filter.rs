@@ -4,10 +4,11 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use havre_core::ids::ModuleId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The packet filter of one network card.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilterStatus {
     pub interface: String,
     /// `native` (in the driver), `generic` (in the kernel), `inherited` (as an earlier daemon
@@ -17,7 +18,7 @@ pub struct FilterStatus {
 }
 
 /// Packets to virtual addresses since the filter was attached, by verdict.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupPackets {
     /// The load-balancing group; `None`: packets that no rule gives to a group, of all modules on
     /// this card.

@@ -6,6 +6,7 @@
 //! one before as a whole, so that the daemon never sees half a module.
 
 mod commands;
+mod draft;
 mod fill;
 mod fit;
 mod folder;
@@ -227,6 +228,16 @@ impl ModuleFolders {
         others: &Path,
         cluster: &ClusterConfig,
     ) -> Result<InstalledModule, ModuleError> {
+        self.parse_beside((dir, &text_of(&configuration_of(dir))?), (name, id), others, cluster)
+    }
+
+    fn parse_beside(
+        &self,
+        (dir, text): (&Path, &str),
+        (name, id): (&str, ModuleId),
+        others: &Path,
+        cluster: &ClusterConfig,
+    ) -> Result<InstalledModule, ModuleError> {
         let mut modules = Vec::new();
         for (other, id) in numbered(others)? {
             if other != name {
@@ -249,9 +260,9 @@ impl ModuleFolders {
             ],
             directories: vec![(self.state_dir.clone(), "Havre's own state".to_owned())],
         };
-        let mut module = self.read(dir, (name, id), cluster, &neighbours)?;
+        let mut module = self.parse((dir, text), (name, id), cluster, &neighbours)?;
         let file = configuration_of(dir);
-        let found = check_fit(&file, &text_of(&file)?, &module.config, Some(cluster));
+        let found = check_fit(&file, text, &module.config, Some(cluster));
         module.notices.extend(found);
         if module.notices.iter().any(|found| found.severity == Severity::Error) {
             return Err(ConfigErrors(module.notices).into());
@@ -266,11 +277,20 @@ impl ModuleFolders {
         cluster: &ClusterConfig,
         neighbours: &NodeOccupancy<'_>,
     ) -> Result<InstalledModule, ModuleError> {
+        self.parse((dir, &text_of(&configuration_of(dir))?), (name, id), cluster, neighbours)
+    }
+
+    fn parse(
+        &self,
+        (dir, text): (&Path, &str),
+        (name, id): (&str, ModuleId),
+        cluster: &ClusterConfig,
+        neighbours: &NodeOccupancy<'_>,
+    ) -> Result<InstalledModule, ModuleError> {
         let file = configuration_of(dir);
-        let text = text_of(&file)?;
         let environment = environment(&self.state_dir, name);
         let parsed =
-            config::module::parse_beside(&file, &text, (cluster, &environment), neighbours)?;
+            config::module::parse_beside(&file, text, (cluster, &environment), neighbours)?;
         let (config, notices) = (parsed.value, parsed.notices);
         let signature = config::signature(cluster, &config);
         let revision = config::revision(cluster, &config);

@@ -193,14 +193,21 @@ fn output_of(words: &[&str], limit: Duration) -> Option<Vec<u8>> {
 /// # Errors
 /// There is such a file already, or the disk refuses; nothing is left behind then.
 pub fn write(path: &Path, files: &BTreeMap<String, Vec<u8>>) -> io::Result<()> {
+    write_new_private(path, &archive(files)?)
+}
+
+/// The files as a zip archive.
+///
+/// # Errors
+/// A file is too large for the format.
+pub fn archive(files: &BTreeMap<String, Vec<u8>>) -> io::Result<Vec<u8>> {
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     let options = SimpleFileOptions::default().compression_method(CompressionMethod::Deflated);
     for (name, bytes) in files {
         writer.start_file(name.as_str(), options).map_err(io::Error::other)?;
         writer.write_all(bytes)?;
     }
-    let bytes = writer.finish().map_err(io::Error::other)?.into_inner();
-    write_new_private(path, &bytes)
+    Ok(writer.finish().map_err(io::Error::other)?.into_inner())
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ const MODULE: &str = r#"<safe><service mode="mirror" boot="auto">
 </service></safe>"#;
 
 /// Both daemons share this machine's addresses, so neither can take the usual ports.
-const NO_PORTS: daemon::Ports = daemon::Ports { health: None, admin: None };
+const NO_PORTS: daemon::Ports = daemon::Ports { health: None, admin: None, console: None };
 
 const PRIM: ModuleOrder = ModuleOrder::Prim { full_resync: false, force: false };
 

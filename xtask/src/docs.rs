@@ -65,10 +65,12 @@ fn documents() -> Result<Vec<(String, String)>> {
         ("cluster.md", document(&CLUSTER, CLUSTER_INTRODUCTION)),
         ("userconfig.xsd", xsd::schema(&SAFE)),
         ("cluster.xsd", xsd::schema(&CLUSTER)),
-        ("commands.md", commands::reference()),
+        ("commands.md", commands::reference(havre_console::COMMANDS)),
+        ("openapi.json", havre_console::openapi()),
     ];
     let pages = pages.into_iter().map(|(name, text)| (format!("{REFERENCE}/{name}"), text));
-    let manual = commands::manual_pages().context("cannot make the manual pages")?;
+    let manual =
+        commands::manual_pages(havre_console::COMMANDS).context("cannot make the manual pages")?;
     let manual = manual.into_iter().map(|(name, text)| (format!("{MANUAL}/{name}"), text));
     Ok(pages.chain(manual).collect())
 }

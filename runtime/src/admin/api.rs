@@ -5,7 +5,7 @@
 //! | `GET /api/v1/status` | [`NodeSnapshot`] |
 //! | `POST /api/v1/modules/NAME/ORDER?full=&force=&by=` | 202, or 409 with a [`ErrorReply`] |
 //! | `POST /api/v1/modules/NAME/resource`, `switch`, `class`, `loop` | see [`checks`] |
-//! | `GET /api/v1/modules/NAME/log?count=&all=&events=` | [`LogReply`] |
+//! | `GET /api/v1/modules/NAME/log?count=&all=&events=&after=&before=&search=` | [`LogReply`] |
 //! | `GET /api/v1/modules/NAME/explain?client=&client_port=&to=&protocol=&port=` | `ExplainReply` |
 //! | `GET /api/v1/log?count=&all=` | [`LogReply`] of the node itself |
 //! | `POST /api/v1/modules/NAME/log?level=I\|E\|W` with a text | 202: the text is in the log |
@@ -29,6 +29,7 @@ use axum::{
     body::Body,
     extract::{Path as Segments, Query, Request, State},
     http::{StatusCode, header::CONTENT_TYPE},
+    middleware::map_request,
     response::{IntoResponse, Response},
     routing::{any, get, post},
 };
@@ -42,6 +43,7 @@ use havre_core::{
     time::Instant,
 };
 use hyper_util::service::TowerToHyperService;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use thiserror::Error;
 use tokio::{
@@ -58,7 +60,7 @@ use super::{
 use crate::{
     agent::{AgentGone, Inbox},
     events::{
-        log::{self, COMMAND_LOG, LogEntry, NODE_LOG, USER},
+        log::{self, COMMAND_LOG, LogEntry, LogSelection, NODE_LOG, USER},
         report::LogHandle,
     },
     filter::{FilterReader, FilterStatus},
@@ -114,14 +116,17 @@ pub struct Api {
     pub filters: FilterReader,
     /// `None` if the daemon runs with `--admin-port off`.
     pub neighbours: Option<Arc<RemoteNodes>>,
+    /// The routes that the console adds.
+    pub console: Router,
 }
 
-/// Who gives an order, as the command log shows it: `root`, or `root@NODE`.
+/// Who gives an order, as the command log shows it: `root`, `root@NODE`, or a person.
 #[derive(Debug, Clone)]
 pub struct Caller(pub String);
 
 /// A refused request: status and reason of the answer.
-pub(super) struct RefusedRequest(pub(super) StatusCode, pub(super) String);
+#[derive(Debug)]
+pub struct RefusedRequest(pub StatusCode, pub String);
 
 impl IntoResponse for RefusedRequest {
     fn into_response(self) -> Response {
@@ -141,6 +146,7 @@ pub fn routes(api: Api) -> Router {
 /// The routes that concern this node only; the other nodes may use them. The server must add a
 /// [`Caller`] to each request, or the handlers of orders fail.
 pub fn node_routes(api: Api) -> Router {
+    let console = api.console.clone();
     Router::new()
         .route("/api/v1/status", get(status))
         .route("/api/v1/modules/{name}/log", get(module_log).post(print))
@@ -153,6 +159,30 @@ pub fn node_routes(api: Api) -> Router {
         .merge(checks::routes())
         .merge(configuration::routes())
         .with_state(Arc::new(api))
+        .merge(console)
+        .layer(map_request(on_behalf))
+}
+
+#[derive(Debug, Deserialize)]
+struct PersonQuery {
+    person: String,
+}
+
+/// Root and the other nodes may say with `person=` for whom they ask.
+async fn on_behalf(mut request: Request) -> Request {
+    if let Ok(Query(PersonQuery { person })) = Query::try_from_uri(request.uri()) {
+        request.extensions_mut().insert(Caller(person));
+    }
+    request
+}
+
+impl Caller {
+    /// Writes what was asked for, and the outcome, into the command log.
+    pub fn note(&self, log: &LogHandle, command: &str, outcome: &str) {
+        let text = format!("{command} | {} | {outcome}", self.0);
+        // The order stands even if its log entry is lost.
+        log.write(COMMAND_LOG, LogEntry::of_text(EventLevel::Event, "command", &text));
+    }
 }
 
 impl From<AgentGone> for RefusedRequest {
@@ -205,8 +235,8 @@ async fn module_named(api: &Api, name: &str) -> Result<ModuleId, RefusedRequest>
     Err(RefusedRequest(StatusCode::NOT_FOUND, text))
 }
 
-#[derive(Debug, Deserialize)]
-struct OrderQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct OrderQuery {
     #[serde(default)]
     full: bool,
     #[serde(default)]
@@ -232,10 +262,7 @@ async fn order(
 
 /// Writes an order and its outcome into the command log.
 fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&RefusedRequest>) {
-    let outcome = refused.map_or("accepted", |refused| refused.1.as_str());
-    let text = format!("{command} | {} | {outcome}", caller.0);
-    // The order stands even if its log entry is lost.
-    api.log.write(COMMAND_LOG, LogEntry::of_text(EventLevel::Event, "command", &text));
+    caller.note(&api.log, command, refused.map_or("accepted", |refused| refused.1.as_str()));
 }
 
 async fn give_order(
@@ -266,12 +293,14 @@ async fn give(api: &Api, command: Command) -> Result<StatusCode, RefusedRequest>
     }
 }
 
-#[derive(Debug, Deserialize)]
-struct ExplainQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct ExplainQuery {
     client: IpAddr,
     #[serde(default)]
     client_port: u16,
     to: IpAddr,
+    /// `tcp` or `udp`.
+    #[schemars(with = "String")]
     protocol: RuleProtocol,
     #[serde(default)]
     port: u16,
@@ -299,14 +328,20 @@ async fn explain(
     }
 }
 
-#[derive(Debug, Deserialize)]
-struct LogQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct LogQuery {
     count: Option<usize>,
     #[serde(default)]
     all: bool,
     /// Leaves out what scripts and people wrote.
     #[serde(default)]
     events: bool,
+    /// Only entries from this moment on, in milliseconds since 1970 on that node's clock.
+    after: Option<u64>,
+    /// Only entries before this moment.
+    before: Option<u64>,
+    /// Only entries whose text contains this, in any case.
+    search: Option<String>,
 }
 
 async fn module_log(
@@ -332,8 +367,8 @@ async fn command_log(
     read_log(&api, COMMAND_LOG, &query).await
 }
 
-#[derive(Debug, Deserialize)]
-struct PrintQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct PrintQuery {
     level: char,
 }
 
@@ -371,9 +406,11 @@ async fn read_log(
     query: &LogQuery,
 ) -> Result<Json<LogReply>, RefusedRequest> {
     let count = query.count.unwrap_or(LOG_COUNT_DEFAULT).min(LOG_COUNT_MAX);
-    let read = if query.events { log::read_events } else { log::read };
-    let (state_dir, name, all) = (api.state_dir.clone(), name.to_owned(), query.all);
-    let entries = tokio::task::spawn_blocking(move || read(&state_dir, &name, count, all))
+    let read = if query.events { log::select_events } else { log::select };
+    let LogQuery { all, after, before, .. } = *query;
+    let wanted = LogSelection { count, all, after, before, search: query.search.clone() };
+    let (state_dir, name) = (api.state_dir.clone(), name.to_owned());
+    let entries = tokio::task::spawn_blocking(move || read(&state_dir, &name, &wanted))
         .await
         .unwrap_or_else(|error| Err(error.into()))
         .map_err(|error| RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;

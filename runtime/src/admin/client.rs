@@ -11,14 +11,15 @@ use std::{
 use havre_core::{effect::ModuleOrder, filter::explain::PacketQuestion};
 use http_body_util::Full;
 use hyper::{Method, Request, body::Bytes};
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use tokio::time::timeout;
 
+pub use self::checks::escaped;
 use self::checks::named;
 use super::{
-    ErrorReply, ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames, NodeSnapshot,
-    RemovedModule, StagedConfiguration,
+    ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict, NodeDescription, NodeNames,
+    NodeSnapshot, RemovedModule, StagedConfiguration,
     configuration::patience,
     local,
     order::{flags_of, word_of},
@@ -55,12 +56,14 @@ pub struct AdminClient {
     socket: PathBuf,
     /// The node to which the daemon passes requests on; `None`: the daemon answers itself.
     node: Option<String>,
+    /// For whom it asks, as the command log shall say; `None`: for root.
+    person: Option<String>,
 }
 
 impl AdminClient {
     /// The client of a state directory's daemon.
     pub fn of(state_dir: &Path) -> Self {
-        Self { socket: local::socket(state_dir), node: None }
+        Self { socket: local::socket(state_dir), node: None, person: None }
     }
 
     /// The client of another node, by way of this one's daemon.
@@ -69,12 +72,42 @@ impl AdminClient {
         Self { node: Some(node.to_owned()), ..self }
     }
 
+    /// The same client, whose orders the command log ascribes to that person.
+    #[must_use]
+    pub fn on_behalf(self, person: &str) -> Self {
+        Self { person: Some(person.to_owned()), ..self }
+    }
+
+    /// Asks any route that answers JSON.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        read(&self.request(Method::GET, path).await?)
+    }
+
+    /// Sends JSON to any route that answers JSON.
+    pub async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let body = serde_json::to_vec(body).expect("requests are plain values");
+        read(&self.send(Method::POST, path, body.into()).await?)
+    }
+
     pub async fn nodes(&self) -> Result<NodeNames, ClientError> {
         read(&self.request(Method::GET, "/api/v1/nodes").await?)
     }
 
     pub async fn status(&self) -> Result<NodeSnapshot, ClientError> {
         read(&self.request(Method::GET, "/api/v1/status").await?)
+    }
+
+    /// The verdicts that the daemon holds ready; it asks no other node for them.
+    pub async fn verdicts(&self) -> Result<Vec<ModuleVerdict>, ClientError> {
+        #[derive(serde::Deserialize)]
+        struct Cluster {
+            modules: Vec<ModuleVerdict>,
+        }
+        Ok(read::<Cluster>(&self.request(Method::GET, "/api/v1/cluster").await?)?.modules)
     }
 
     /// Gives an order; `by` names the detector that gives it, so that the loop guard counts it
@@ -201,7 +234,13 @@ impl AdminClient {
         self.send(method, path, Bytes::new()).await
     }
 
-    async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, ClientError> {
+    /// Any request; returns the body of the answer.
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
         match timeout(patience(path, REQUEST_TIMEOUT), self.ask(method, path, body)).await {
             Ok(answer) => answer,
             Err(_) => Err(ClientError::Silent),
@@ -214,10 +253,13 @@ impl AdminClient {
             (Some(node), Some(rest)) => format!("{PREFIX}nodes/{node}/{rest}"),
             _ => path.to_owned(),
         };
+        let key = if path.contains('?') { "&person=" } else { "?person=" };
         let request = Request::builder()
             .method(method)
-            .uri(path)
+            .uri(path + &named(key, self.person.as_deref()))
             .header("host", "havre")
+            // Routes that take something else do not look at it.
+            .header("content-type", "application/json")
             .body(Full::new(body))
             .map_err(|e| unusable(&e))?;
         let stream = local::connect(&self.socket).await.map_err(|error| match error.kind() {

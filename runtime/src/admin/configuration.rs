@@ -22,6 +22,7 @@ use axum::{
     routing::{get, post},
 };
 use havre_core::status::{Phase, State as ModuleState};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
@@ -58,8 +59,8 @@ pub(super) fn routes() -> Router<Arc<Api>> {
         .layer(DefaultBodyLimit::max(PACKAGE_BYTES_MAX))
 }
 
-#[derive(Debug, Deserialize)]
-struct StageQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct StageQuery {
     id: u16,
 }
 

@@ -5,6 +5,7 @@
 //! | `GET /health/NAME` | 200 if the module is PRIM, ALONE or UP, and Ready; otherwise 404 |
 //! | `GET /var/modules/NAME/ready.txt` | the same |
 //! | `HEAD` of the same | the same without a body |
+//! | `GET /` | leads a browser to the console |
 //! | anything else | 404, or 405 for other methods |
 //!
 //! There is no authentication: load balancers cannot log in, and the answer only tells the module's
@@ -21,7 +22,6 @@ use std::{
     collections::{BTreeMap, VecDeque},
     io,
     sync::{Arc, Mutex, PoisonError},
-    thread::JoinHandle,
     time::{Duration, Instant},
 };
 
@@ -30,18 +30,18 @@ use http_body_util::Full;
 use hyper::{
     Method, Request, Response, StatusCode,
     body::{Bytes, Incoming},
-    header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
+    header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue, LOCATION},
+    http::uri::Authority,
     server::conn::http1,
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::oneshot,
     task::AbortHandle,
 };
 
-use super::port;
+use super::{port, thread::ServiceThread};
 use crate::agent::Inbox;
 
 /// TCP port unless the daemon is told otherwise. Source: SafeKit's web port.
@@ -64,6 +64,7 @@ const STALE: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Default)]
 pub struct HealthBoard {
     picture: Arc<Mutex<Option<HealthStates>>>,
+    console_port: Option<u16>,
 }
 
 #[derive(Debug)]
@@ -83,6 +84,11 @@ pub enum ModuleHealth {
 }
 
 impl HealthBoard {
+    /// An empty board of a daemon whose console has that port.
+    pub fn beside(console_port: Option<u16>) -> Self {
+        Self { console_port, ..Self::default() }
+    }
+
     /// Replaces the states of all modules.
     pub fn show(&self, status: &NodeStatus) {
         let state_of = |module: &ModuleStatus| (module.name.clone(), (module.state, module.phase));
@@ -153,41 +159,10 @@ pub async fn keep(board: HealthBoard, mut inbox: Inbox) {
     board.clear();
 }
 
-/// The running server. Ends when dropped.
-#[derive(Debug)]
-pub struct HealthServer {
-    stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl HealthServer {
-    /// Serves `port` on every address of this machine. If another program has the port, this logs a
-    /// warning and tries again until the port is free.
-    pub fn start(port: u16, board: HealthBoard) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (stop, stopped) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("health".to_owned()).spawn(move || {
-            runtime.block_on(async {
-                tokio::select! {
-                    biased;
-                    // A dropped sender also means stop.
-                    _ = stopped => {}
-                    () = serve(port, &board) => {}
-                }
-            });
-        })?;
-        Ok(Self { stop: Some(stop), thread: Some(thread) })
-    }
-}
-
-impl Drop for HealthServer {
-    fn drop(&mut self) {
-        self.stop = None;
-        if let Some(thread) = self.thread.take() {
-            // A server that panicked has already said so.
-            drop(thread.join());
-        }
-    }
+/// Serves `port` on every address of this machine until the result is dropped. If another program
+/// has the port, this logs a warning and tries again until the port is free.
+pub fn start(port: u16, board: HealthBoard) -> io::Result<ServiceThread> {
+    ServiceThread::start("health", async move { serve(port, &board).await })
 }
 
 async fn serve(port: u16, board: &HealthBoard) {
@@ -235,6 +210,16 @@ fn module_of(path: &str) -> Option<&str> {
     (!name.is_empty() && !name.contains('/')).then_some(name)
 }
 
+/// Where a browser that asks for `/` finds the console. Load balancers get none: some count a
+/// redirection as healthy.
+fn console_for(board: &HealthBoard, request: &Request<Incoming>) -> Option<HeaderValue> {
+    let header = |name| request.headers().get(name)?.to_str().ok();
+    let is_browser = header(ACCEPT)?.contains("text/html");
+    let port = board.console_port.filter(|_| is_browser && request.uri().path() == "/")?;
+    let host: Authority = header(HOST)?.parse().ok()?;
+    format!("https://{}:{port}/", host.host()).parse().ok()
+}
+
 fn answer(board: &HealthBoard, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     let (status, words) = if request.method() != Method::GET && request.method() != Method::HEAD {
         (StatusCode::METHOD_NOT_ALLOWED, "GET or HEAD\n".to_owned())
@@ -258,6 +243,9 @@ fn answer(board: &HealthBoard, request: &Request<Incoming>) -> Response<Full<Byt
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if status == StatusCode::METHOD_NOT_ALLOWED {
         headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+    } else if let Some(console) = console_for(board, request) {
+        headers.insert(LOCATION, console);
+        *response.status_mut() = StatusCode::FOUND;
     }
     response
 }

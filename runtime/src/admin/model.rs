@@ -7,13 +7,15 @@ use havre_core::{
     filter::explain::Explanation,
     status::{NodeStatus, WaitReason},
     time::Instant,
+    verdict::Verdict,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{events::log::LogEntry, filter::FilterStatus};
 
 /// The state of a node.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeSnapshot {
     /// On the node's own clock.
     pub now: Instant,
@@ -48,7 +50,7 @@ impl NodeSnapshot {
 }
 
 /// Which node of a farm takes a client.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ExplainReply {
     pub explanation: Explanation,
     /// The explanation in words.
@@ -56,13 +58,13 @@ pub struct ExplainReply {
 }
 
 /// Entries of a log, oldest first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogReply {
     pub entries: Vec<LogEntry>,
 }
 
 /// The nodes of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeNames {
     /// The node that answers.
     pub own: String,
@@ -71,7 +73,7 @@ pub struct NodeNames {
 }
 
 /// A configuration that a node has checked and stored, and can apply.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StagedConfiguration {
     /// Digest of what the nodes must agree about.
     pub signature: u64,
@@ -87,7 +89,7 @@ pub struct StagedConfiguration {
 }
 
 /// A module that is installed on a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InstalledEntry {
     pub id: u16,
     pub name: String,
@@ -96,14 +98,38 @@ pub struct InstalledEntry {
 }
 
 /// A module that was removed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RemovedModule {
     /// The package in which the node keeps it.
     pub kept: String,
 }
 
 /// Why a request was not carried out, and what to do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorReply {
     pub error: String,
+}
+
+/// A verdict in words for people.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VerdictSentences {
+    /// Without a full stop.
+    pub headline: String,
+    pub cause: String,
+    /// Empty if there is nothing to do.
+    pub remedy: String,
+}
+
+/// Whether the application of a module is safe, by what all its nodes say.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ModuleVerdict {
+    pub name: String,
+    /// Names of its nodes.
+    pub members: Vec<String>,
+    pub verdict: Verdict,
+    /// Since when the answering node has seen this protection, in milliseconds since 1970.
+    pub since_ms: u64,
+    pub sentences: VerdictSentences,
+    /// The verdict's advice in words.
+    pub advice: Vec<String>,
 }

@@ -21,7 +21,7 @@ pub const fn word_of(order: ModuleOrder) -> &'static str {
 }
 
 /// The flags `full` and `force` of an order.
-pub(super) const fn flags_of(order: ModuleOrder) -> (bool, bool) {
+pub const fn flags_of(order: ModuleOrder) -> (bool, bool) {
     match order {
         ModuleOrder::Prim { full_resync, force } => (full_resync, force),
         ModuleOrder::Second { full_resync } => (full_resync, false),
@@ -30,7 +30,7 @@ pub(super) const fn flags_of(order: ModuleOrder) -> (bool, bool) {
 }
 
 /// The order that a word and its flags mean; flags that it does not have are ignored.
-pub(super) fn order_named(word: &str, full_resync: bool, force: bool) -> Option<ModuleOrder> {
+pub fn order_named(word: &str, full_resync: bool, force: bool) -> Option<ModuleOrder> {
     Some(match word {
         "start" => ModuleOrder::Start,
         "prim" => ModuleOrder::Prim { full_resync, force },

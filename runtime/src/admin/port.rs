@@ -22,7 +22,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Opens a port for what `service` names. If another program has the port, this logs `complaint`
 /// and tries again until the port is free.
-pub(super) async fn open(port: u16, service: &str, complaint: &str) -> TcpListener {
+pub async fn open(port: u16, service: &str, complaint: &str) -> TcpListener {
     let listener = loop {
         match listen(port) {
             Ok(listener) => break listener,
@@ -37,7 +37,7 @@ pub(super) async fn open(port: u16, service: &str, complaint: &str) -> TcpListen
 }
 
 /// The next connection. Logs `complaint` for those that could not be accepted.
-pub(super) async fn accept(listener: &TcpListener, complaint: &str) -> (TcpStream, SocketAddr) {
+pub async fn accept(listener: &TcpListener, complaint: &str) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,

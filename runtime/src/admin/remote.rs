@@ -182,7 +182,7 @@ fn addresses(config: &ClusterConfig, node: NodeId) -> Vec<&str> {
 
 /// Why a request has no answer.
 #[derive(Debug, Error)]
-pub(super) enum ExchangeError {
+pub enum ExchangeError {
     /// The connection ended before an answer had begun.
     #[error(transparent)]
     Unanswered(#[from] hyper::Error),
@@ -192,7 +192,7 @@ pub(super) enum ExchangeError {
 }
 
 /// Sends the only request of a connection, and reads the answer.
-pub(super) async fn exchange<S>(
+pub async fn exchange<S>(
     stream: S,
     request: Request<Full<Bytes>>,
 ) -> Result<RemoteAnswer, ExchangeError>

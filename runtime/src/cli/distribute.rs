@@ -1,8 +1,5 @@
-//! `havre module config`: one configuration on all nodes of a module, or on none.
-//!
-//! First every node checks the package and stores it durably; only when all have accepted it does
-//! each node apply it, which is a rename. A node that dies in between keeps the old signature: it
-//! reports that, takes no part, and gets the configuration when the command is given again.
+//! `havre module config`: chooses the nodes, has [`crate::admin::distribution`] bring the
+//! configuration to them, and tells what became of it.
 
 use std::path::Path;
 
@@ -12,8 +9,8 @@ use havre_core::config::cluster::ClusterConfig;
 use super::{DaemonTarget, module::show_notices, print, with_client};
 use crate::{
     admin::{
-        StagedConfiguration,
         client::{AdminClient, ClientError},
+        distribution::{ConfiguredNode, DistributionReport, NodeObjection, PackageDistribution},
     },
     cluster::ClusterMembership,
     modules::{
@@ -80,8 +77,8 @@ pub(super) fn config(
         };
         let clients: Vec<(String, AdminClient)> =
             members.iter().map(|node| (node.clone(), at(node))).collect();
-        let staged = stage(&clients, (name, id.0), &bytes).await?;
-        apply(&clients, name, &staged).await
+        let all = PackageDistribution { module: name, id, package: &bytes, nodes: &clients };
+        tell(&all.run().await?)
     })
 }
 
@@ -115,78 +112,19 @@ pub(super) fn said(report: &SetupReport) -> String {
     report.lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
-/// Brings the package to every node; takes it back everywhere if one refuses.
-async fn stage(
-    clients: &[(String, AdminClient)],
-    (name, id): (&str, u16),
-    bytes: &[u8],
-) -> Result<Vec<StagedConfiguration>> {
-    let mut staged = Vec::new();
-    let mut refused = String::new();
-    for (node, client) in clients {
-        match client.stage(name, id, bytes.to_vec()).await {
-            Ok(answer) => staged.push(answer),
-            Err(error) => refused += &format!("\n  {node}: {error}"),
+fn tell(report: &DistributionReport) -> Result<()> {
+    let (mut text, mut complaints) = (String::new(), String::new());
+    for ConfiguredNode { node, staged, scripts } in &report.configured {
+        let live = staged.active && !staged.needs_stop && staged.running;
+        let how = if live { " while it runs" } else { "" };
+        text += &format!("{node}: configured (signature {:016x}){how}\n", staged.signature);
+        text += &said(scripts);
+        if let Some(failure) = &scripts.failure {
+            complaints += &format!("\n  {node}: {failure}");
         }
-    }
-    if let Some(first) = staged.first()
-        && let Some((node, other)) = clients
-            .iter()
-            .map(|(node, _)| node)
-            .zip(&staged)
-            .find(|(_, other)| other.revision != first.revision)
-    {
-        refused += &format!(
-            "\n  {node}: reads it differently (revision {:016x}): is cluster.xml the same there?",
-            other.revision
-        );
-    }
-    if refused.is_empty() {
-        return Ok(staged);
-    }
-    forget(clients, name).await;
-    bail!("nothing was changed on any node:{refused}")
-}
-
-/// Takes the package back everywhere.
-async fn forget(clients: &[(String, AdminClient)], name: &str) {
-    for (_, client) in clients {
-        // A node that cannot be reached keeps the staged package, which nobody will apply.
-        let _ = client.unstage(name).await;
-    }
-}
-
-async fn apply(
-    clients: &[(String, AdminClient)],
-    name: &str,
-    staged: &[StagedConfiguration],
-) -> Result<()> {
-    let (mut failed, mut complaints) = (String::new(), String::new());
-    let mut text = String::new();
-    for ((node, client), staged) in clients.iter().zip(staged) {
-        match client.apply_staged(name).await {
-            Ok(report) => {
-                let how = match (staged.active, staged.needs_stop, staged.running) {
-                    (true, false, true) => "while it runs",
-                    _ => "",
-                };
-                text += &format!("{node}: configured (signature {:016x}) {how}", staged.signature);
-                text = text.trim_end().to_owned() + "\n" + &said(&report);
-                complaints += &report.failure.map_or(String::new(), |f| format!("\n  {node}: {f}"));
-            }
-            Err(error) => {
-                failed += &format!("\n  {node}: {error}");
-                if text.is_empty() {
-                    break;
-                }
-            }
-        }
-    }
-    if text.is_empty() {
-        forget(clients, name).await;
-        bail!("nothing was changed on any node:{failed}");
     }
     print(&text)?;
+    let mut failed = NodeObjection::list(&report.left_behind);
     if !failed.is_empty() {
         failed.insert_str(
             0,

@@ -13,12 +13,13 @@ use super::{
     DaemonTarget, ModuleArg, STATE_UNKNOWN, complain, meant, print, print_as_it_is, with_client,
 };
 use crate::{
-    admin::{NodeSnapshot, client::ClientError},
+    admin::{ModuleVerdict, NodeSnapshot, client::ClientError},
     events::shown,
 };
 
 mod checks;
 mod farm;
+mod verdict;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -59,7 +60,9 @@ pub(super) fn run(target: &DaemonTarget, args: &StateArgs) -> Result<ExitCode> {
             (None, true) => Some(meant(&client, &args.module).await?),
             (name, _) => name.clone(),
         };
-        show(snapshot, name.as_deref(), args)
+        let brief = args.level || args.quiet;
+        let verdicts = if brief { Vec::new() } else { verdict::ask(&client).await };
+        show(snapshot, verdicts, name.as_deref(), args)
     });
     match shown {
         Err(error) if args.quiet => {
@@ -70,7 +73,12 @@ pub(super) fn run(target: &DaemonTarget, args: &StateArgs) -> Result<ExitCode> {
     }
 }
 
-fn show(mut snapshot: NodeSnapshot, name: Option<&str>, args: &StateArgs) -> Result<ExitCode> {
+fn show(
+    mut snapshot: NodeSnapshot,
+    mut verdicts: Vec<ModuleVerdict>,
+    name: Option<&str>,
+    args: &StateArgs,
+) -> Result<ExitCode> {
     if let Some(name) = name {
         let known: Vec<String> = snapshot.node.modules.iter().map(|m| m.name.clone()).collect();
         snapshot.node.modules.retain(|module| module.name == name);
@@ -79,15 +87,16 @@ fn show(mut snapshot: NodeSnapshot, name: Option<&str>, args: &StateArgs) -> Res
             anyhow::bail!("module \"{name}\" is not configured here (configured: {known})");
         }
     }
+    verdicts.retain(|verdict| snapshot.node.modules.iter().any(|m| m.name == verdict.name));
     if args.json {
-        print(&(serde_json::to_string_pretty(&snapshot)? + "\n"))?;
+        print(&(verdict::json(&snapshot, &verdicts)? + "\n"))?;
     } else if args.level {
         let words: String =
             snapshot.node.modules.iter().map(|m| format!("{} {}\n", m.state, m.phase)).collect();
         print(&words)?;
     } else if !args.quiet {
         let colours = std::io::stdout().is_terminal();
-        print_as_it_is(&text_of(&snapshot, args.verbose, colours))?;
+        print_as_it_is(&text_of(&snapshot, &verdicts, args.verbose, colours))?;
     }
     match (&snapshot.node.modules[..], args.quiet) {
         ([only], true) => Ok(ExitCode::from(only.state.exit_code())),
@@ -97,7 +106,12 @@ fn show(mut snapshot: NodeSnapshot, name: Option<&str>, args: &StateArgs) -> Res
 
 /// The state as text. Names and messages in it may come from elsewhere and must not steer the
 /// terminal: control characters are replaced as each line is added, and colours come after that.
-pub(super) fn text_of(snapshot: &NodeSnapshot, verbose: bool, colours: bool) -> String {
+pub(super) fn text_of(
+    snapshot: &NodeSnapshot,
+    verdicts: &[ModuleVerdict],
+    verbose: bool,
+    colours: bool,
+) -> String {
     let node = &snapshot.node;
     let mut text = format!("node {}", node.name);
     match node.witness {
@@ -115,6 +129,9 @@ pub(super) fn text_of(snapshot: &NodeSnapshot, verbose: bool, colours: bool) -> 
     for module in &node.modules {
         let waits = snapshot.waits.get(&module.name);
         describe(&mut text, module, snapshot.now, waits.map(String::as_str), colours);
+        if let Some(verdict) = verdicts.iter().find(|verdict| verdict.name == module.name) {
+            verdict::describe(&mut text, verdict, verbose);
+        }
         if verbose {
             details(&mut text, module, snapshot);
         }
@@ -286,7 +303,7 @@ mod tests {
             db               PRIM Ready, data up to date\n  \
               peer           node2 SECOND Ready\n  \
               since          60 s: the secondary is synchronised\n";
-        assert_eq!(text_of(&snapshot, false, false), expected);
+        assert_eq!(text_of(&snapshot, &[], false, false), expected);
     }
 
     #[test]
@@ -305,7 +322,7 @@ mod tests {
             bytes_copied: 5,
             elapsed: Duration::from_secs(8),
         });
-        let text = text_of(&NodeSnapshot::of(Instant::from_millis(70_000), node), true, true);
+        let text = text_of(&NodeSnapshot::of(Instant::from_millis(70_000), node), &[], true, true);
         for part in [
             "\x1b[31mWAIT NotReady\x1b[0m, data not up to date",
             "node2 not heard",

@@ -1,14 +1,6 @@
-//! Gives one order to several nodes, or to every module of a node, in a sequence that keeps data
-//! and service safe:
-//!
-//! - An order that stops goes to the primary first, so that its secondary gets every last write.
-//! - `stopstart`, and `restart` of a farm, go to one node after the other, to the primary last.
-//! - `swap` is given once, whichever nodes were named.
+//! Gives one order to several nodes, or to every module of a node, in their [`sequence`].
 
-use std::{
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use havre_core::{
@@ -24,18 +16,11 @@ use super::{
 use crate::{
     admin::{
         client::{AdminClient, ClientError},
-        health::serves,
         order::word_of,
+        sequence::{self, back, one_by_one},
     },
     events::shown,
 };
-
-/// Pause between two requests for the state.
-const POLL: Duration = Duration::from_millis(100);
-/// How long a node may take to begin an order.
-const BEGIN_LIMIT: Duration = Duration::from_secs(5);
-/// How long a module may stay NotReady before its restart counts as failed.
-const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// A module on a node.
 #[derive(Debug, Clone)]
@@ -59,21 +44,9 @@ fn concerns(order: ModuleOrder, module: &ModuleStatus) -> bool {
     }
 }
 
-/// Whether a node must be ready again before the next one gets the order.
-fn one_by_one(order: ModuleOrder, module: &ModuleStatus) -> bool {
-    order == ModuleOrder::StopStart || order == ModuleOrder::Restart && module.farm.is_some()
-}
-
 /// Puts the places into the sequence in which they get the order.
-pub(super) fn sorted(order: ModuleOrder, mut places: Vec<ModuleOnNode>) -> Vec<ModuleOnNode> {
-    places.sort_by_key(|place| {
-        let last = one_by_one(order, &place.module);
-        (place.module.name.clone(), serves(place.module.state) == last)
-    });
-    if order == ModuleOrder::Swap {
-        places.dedup_by(|a, b| a.module.name == b.module.name);
-    }
-    places
+pub(super) fn sorted(order: ModuleOrder, places: Vec<ModuleOnNode>) -> Vec<ModuleOnNode> {
+    sequence::sorted(order, places, |place| &place.module)
 }
 
 /// The modules of one node that the command is about.
@@ -153,32 +126,6 @@ pub(super) fn give(
         }
     }
     Ok(worst)
-}
-
-/// Waits until a module that was restarted is ready again.
-async fn back(client: &AdminClient, before: &ModuleStatus) -> Result<()> {
-    let begun = Instant::now();
-    let mut blocked: Option<Instant> = None;
-    loop {
-        tokio::time::sleep(POLL).await;
-        let snapshot = client.status().await?;
-        let Some(now) = snapshot.node.modules.iter().find(|now| now.name == before.name) else {
-            bail!("module \"{}\" is configured no more", before.name);
-        };
-        let begins = now.since == before.since && begun.elapsed() < BEGIN_LIMIT;
-        if now.phase == Phase::Ready && !begins {
-            return Ok(());
-        }
-        if now.phase != Phase::NotReady {
-            blocked = None;
-        } else if blocked.get_or_insert_with(Instant::now).elapsed() > WAIT_LIMIT
-            || now.state == State::Stop && !begins
-        {
-            let waits = snapshot.waits.get(&now.name).cloned();
-            let waits = waits.unwrap_or_else(|| now.reason.to_string());
-            bail!("{} is {} {} there: {waits}", now.name, now.state, now.phase);
-        }
-    }
 }
 
 /// Stops a module for as long as the daemon is down.

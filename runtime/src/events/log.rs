@@ -15,6 +15,7 @@ use std::{
 };
 
 use havre_core::event::{Event, EventLevel};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -41,7 +42,7 @@ const SCRIPT: &str = "script";
 pub const USER: &str = "user";
 
 /// One entry of a log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogEntry {
     /// When, UTC.
     pub time: String,
@@ -164,15 +165,58 @@ fn identity(_: &fs::Metadata) -> FileIdentity {
     (0, 0)
 }
 
+/// Which entries of a log are wanted: the last `count` of those that fit.
+#[derive(Debug, Clone, Default)]
+pub struct LogSelection {
+    pub count: usize,
+    /// Includes the levels I and D.
+    pub all: bool,
+    /// From this moment on, in milliseconds since 1970.
+    pub after: Option<u64>,
+    /// Up to this moment, without it.
+    pub before: Option<u64>,
+    /// Part of the text, in any case.
+    pub search: Option<String>,
+}
+
+impl LogSelection {
+    pub fn takes(&self, entry: &LogEntry) -> bool {
+        let has = |part: &String| entry.text.to_lowercase().contains(&part.to_lowercase());
+        (self.all || entry.is_notable())
+            && self.covers(&entry.time)
+            && self.search.as_ref().is_none_or(has)
+    }
+
+    fn covers(&self, stamp: &str) -> bool {
+        let at = || time::ms_of_stamp(stamp).unwrap_or(0);
+        self.after.is_none_or(|after| at() >= after)
+            && self.before.is_none_or(|before| at() < before)
+    }
+}
+
+/// The time of an entry, without the cost of reading the rest of its line.
+fn stamp_of(line: &[u8]) -> Option<&str> {
+    let rest = line.strip_prefix(br#"{"time":""#)?;
+    std::str::from_utf8(rest.split(|byte| *byte == b'"').next()?).ok()
+}
+
 /// The last `count` entries of a log, oldest first; `all` includes those of levels I and D.
 ///
 /// # Errors
 /// The files cannot be read. A log that does not exist is empty.
 pub fn read(state_dir: &Path, log: &str, count: usize, all: bool) -> io::Result<Vec<LogEntry>> {
-    let events = read_events(state_dir, log, count, all)?;
-    let output = read_events(state_dir, &format!("{log}{OUTPUT}"), count, all)?;
+    select(state_dir, log, &LogSelection { count, all, ..LogSelection::default() })
+}
+
+/// The wanted entries of a log, oldest first.
+///
+/// # Errors
+/// As [`read`].
+pub fn select(state_dir: &Path, log: &str, wanted: &LogSelection) -> io::Result<Vec<LogEntry>> {
+    let events = select_events(state_dir, log, wanted)?;
+    let output = select_events(state_dir, &format!("{log}{OUTPUT}"), wanted)?;
     let mut merged = merged(events, output);
-    Ok(merged.split_off(merged.len().saturating_sub(count)))
+    Ok(merged.split_off(merged.len().saturating_sub(wanted.count)))
 }
 
 /// Merges both by time. Each keeps its own order, even if the clock was set back.
@@ -189,15 +233,14 @@ fn merged(events: Vec<LogEntry>, output: Vec<LogEntry>) -> Vec<LogEntry> {
     all
 }
 
-/// As [`read`], without what scripts and people wrote.
+/// As [`select`], without what scripts and people wrote.
 ///
 /// # Errors
 /// As `read`.
-pub fn read_events(
+pub fn select_events(
     state_dir: &Path,
     log: &str,
-    count: usize,
-    all: bool,
+    wanted: &LogSelection,
 ) -> io::Result<Vec<LogEntry>> {
     let path = dir_in(state_dir).join(format!("{log}.jsonl"));
     let mut entries = std::collections::VecDeque::new();
@@ -208,17 +251,21 @@ pub fn read_events(
             Err(error) => return Err(error),
         };
         for line in BufReader::new(file).split(b'\n') {
+            let line = line?;
+            if stamp_of(&line).is_some_and(|stamp| !wanted.covers(stamp)) {
+                continue;
+            }
             // A line cut by a crash is skipped.
-            let Ok(entry) = serde_json::from_slice::<LogEntry>(&line?) else { continue };
-            if all || entry.is_notable() {
-                if entries.len() == count {
+            let Ok(entry) = serde_json::from_slice::<LogEntry>(&line) else { continue };
+            if wanted.takes(&entry) {
+                if entries.len() == wanted.count {
                     entries.pop_front();
                 }
                 entries.push_back(entry);
             }
         }
     }
-    entries.truncate(count);
+    entries.truncate(wanted.count);
     Ok(entries.into())
 }
 
@@ -256,6 +303,23 @@ mod tests {
     }
 
     #[test]
+    fn entries_are_selected_by_time_and_text_before_they_are_counted() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let mut writer = LogWriter::open(dir.path()).expect("opens");
+        for (second, text) in ["Échec 0", "Échec 1", "fine", "Échec 3"].iter().enumerate() {
+            let time = format!("1970-01-01 00:00:0{second}.000000");
+            writer.write("db", &LogEntry { time, ..LogEntry::of_script(text) }).expect("writes");
+        }
+        let texts = |after, before, search: &str| -> Vec<String> {
+            let search = Some(search.to_owned());
+            let wanted = LogSelection { count: 2, all: true, after, before, search };
+            select(dir.path(), "db", &wanted).expect("reads").into_iter().map(|e| e.text).collect()
+        };
+        assert_eq!(texts(Some(2_000), Some(3_000), ""), ["fine"]);
+        assert_eq!(texts(None, None, "éCHEC"), ["Échec 1", "Échec 3"]);
+    }
+
+    #[test]
     fn a_full_log_is_put_aside_and_both_files_are_read() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut writer = LogWriter::open(dir.path()).expect("opens");
@@ -286,7 +350,8 @@ mod tests {
         let all = read(dir.path(), "db", 1_000, true).expect("reads");
         assert_eq!((all[0].text.as_str(), all[1].text.as_str()), ("failover", long.as_str()));
         assert_eq!(all.last().map(|entry| entry.text.as_str()), Some("after"));
-        let events = read_events(dir.path(), "db", 1_000, true).expect("reads");
+        let wanted = LogSelection { count: 1_000, ..LogSelection::default() };
+        let events = select_events(dir.path(), "db", &wanted).expect("reads");
         assert_eq!(events.len(), 2);
         assert_eq!(read(dir.path(), "db", 3, true).expect("reads"), all[all.len() - 3..]);
     }

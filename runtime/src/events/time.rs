@@ -13,6 +13,19 @@ pub fn stamp(moment: SystemTime) -> String {
     format!("{date} {hour:02}:{minute:02}:{second:02}.{:06}", since.subsec_micros())
 }
 
+/// The moment of a [`stamp`], in milliseconds since 1970; `None` for any other text.
+///
+/// Source: as [`civil_of_days`], days_from_civil.
+pub fn ms_of_stamp(stamp: &str) -> Option<u64> {
+    let number = |from: usize, to: usize| stamp.get(from..to)?.parse::<u64>().ok();
+    let month = number(5, 7)?;
+    let year = number(0, 4)?.checked_sub(u64::from(month <= 2))?;
+    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + number(8, 10)?;
+    let days = year * 365 + year / 4 - year / 100 + year / 400 + day_of_year;
+    let seconds = number(11, 13)? * 3_600 + number(14, 16)? * 60 + number(17, 19)?;
+    Some((days.checked_sub(719_469)? * DAY_SECONDS + seconds) * 1_000 + number(20, 23)?)
+}
+
 /// The day of a moment given in seconds since 1970, as `2021-08-06`, UTC.
 pub fn date_of(seconds: u64) -> String {
     let days = i64::try_from(seconds / DAY_SECONDS).unwrap_or(0);
@@ -59,6 +72,16 @@ mod tests {
         assert_eq!(stamp(at(951_782_400, 0)), "2000-02-29 00:00:00.000000");
         assert_eq!(stamp(at(1_628_239_220, 909_224)), "2021-08-06 08:40:20.909224");
         assert_eq!(date_of(4_102_444_799), "2099-12-31");
+    }
+
+    #[test]
+    fn a_stamp_is_read_as_it_was_written() {
+        for ms in (0..50_000).map(|day: u64| day * 86_399_987) {
+            assert_eq!(ms_of_stamp(&stamp(UNIX_EPOCH + Duration::from_millis(ms))), Some(ms));
+        }
+        for other in ["", "2021-08-06", "0000-00-00 00:00:00.000000", "202é-08-06 08:40:20.909"] {
+            assert_eq!(ms_of_stamp(other), None);
+        }
     }
 
     #[test]

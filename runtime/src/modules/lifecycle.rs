@@ -243,7 +243,7 @@ impl ModuleFolders {
         self.outlook_of(&dir, (name, id), cluster)
     }
 
-    fn outlook_of(
+    pub(super) fn outlook_of(
         &self,
         dir: &Path,
         (name, id): (&str, ModuleId),
@@ -311,7 +311,11 @@ impl ModuleFolders {
     }
 
     /// Unpacks a package into a temporary folder.
-    fn unpack(&self, name: &str, package: &Package) -> Result<TemporaryFolder, ModuleError> {
+    pub(super) fn unpack(
+        &self,
+        name: &str,
+        package: &Package,
+    ) -> Result<TemporaryFolder, ModuleError> {
         let scratch = TemporaryFolder::new(self.staged_dir().join(format!("{name}.unpacked")))?;
         package.write_into(scratch.path()).map_err(failed(scratch.path()))?;
         Ok(scratch)

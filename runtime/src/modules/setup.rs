@@ -17,6 +17,7 @@ use std::{
 };
 
 use havre_core::config::error::{Diagnostic, Severity};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{InstalledModule, PRIVATE_VARIABLES, places, put_commands};
@@ -58,7 +59,7 @@ impl SetupScript {
 }
 
 /// What scripts of a configuration said and how they ended.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SetupReport {
     /// What they printed, line by line, each with the script's name before it.
     pub lines: Vec<String>,

@@ -57,7 +57,7 @@ fn first_to_go(
 
 /// What counts as one origin: for IPv6 a whole /64 network, since its owner has every address in
 /// it.
-fn network(address: IpAddr) -> IpAddr {
+pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
             let network = u128::from(address) >> 64 << 64;

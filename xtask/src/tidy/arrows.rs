@@ -7,17 +7,18 @@ use anyhow::{Context, Result};
 use super::SourceFile;
 
 /// Each crate, and the crates of this workspace it may use.
-const CRATES: [(&str, &[&str]); 6] = [
+const CRATES: [(&str, &[&str]); 7] = [
     ("core", &["havre-core"]),
     ("runtime", &["havre-core"]),
     ("sim", &["havre-core", "havre-runtime"]),
-    ("runtime-linux", &["havre-core", "havre-runtime", "havre-sim", "havre-ebpf"]),
+    ("console", &["havre-core", "havre-runtime"]),
+    ("runtime-linux", &["havre-core", "havre-runtime", "havre-console", "havre-sim", "havre-ebpf"]),
     ("ebpf", &[]),
-    ("xtask", &["havre-core", "havre-runtime"]),
+    ("xtask", &["havre-core", "havre-runtime", "havre-console"]),
 ];
 
 /// Parts of core: they use types, and never each other.
-const PARTS: [&str; 5] = ["membership", "quorum", "replication", "farm", "checks"];
+const PARTS: [&str; 6] = ["membership", "quorum", "replication", "farm", "checks", "verdict"];
 /// What stands above the parts, lowest first.
 const ROOTS: [&str; 3] = ["module", "node", "driver"];
 

@@ -23,6 +23,7 @@ use havre_core::{
     effect::{Answer, Command, LoopGuardOrder},
     resource::{ResourceName, ResourceState},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Api, Caller, RefusedRequest, give, module_named, note_command};
@@ -31,7 +32,7 @@ use super::{Api, Caller, RefusedRequest, give, module_named, note_command};
 const WORD_BYTES_MAX: usize = 64;
 
 /// The commands `incloop`, `resetloop` and `checkloop`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LoopCommand {
     /// Count one detection.
@@ -79,8 +80,8 @@ pub(super) fn checked(word: &str) -> Result<String, RefusedRequest> {
     plain_word(word).map_err(|reason| RefusedRequest(StatusCode::BAD_REQUEST, reason))
 }
 
-#[derive(Debug, Deserialize)]
-struct ResourceQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct ResourceQuery {
     name: ResourceName,
     state: ResourceState,
     by: Option<String>,
@@ -129,8 +130,10 @@ async fn state_of(
     Ok(resources.iter().find(|known| known.name == *resource).map(|known| known.state))
 }
 
-#[derive(Debug, Deserialize)]
-struct SwitchQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct SwitchQuery {
+    /// `errd`, `checker`, `failover` or `boot`.
+    #[schemars(with = "String")]
     name: MaintenanceSwitch,
     on: bool,
 }
@@ -153,8 +156,8 @@ async fn switch(
     done
 }
 
-#[derive(Debug, Deserialize)]
-struct ClassQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct ClassQuery {
     name: String,
     on: bool,
 }
@@ -178,8 +181,8 @@ async fn class(
     done
 }
 
-#[derive(Debug, Deserialize)]
-struct LoopQuery {
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct LoopQuery {
     verb: LoopCommand,
     by: Option<String>,
 }

@@ -105,7 +105,8 @@ fn with_api(test: impl AsyncFnOnce(AdminClient, &Path)) {
         let reporter = reporter.expect("logs");
         let log = reporter.handle();
         let filters = FilterReader::new(|_| Ok(vec![filter()]));
-        let api = Api { inbox, state_dir, clock, reload, log, filters, neighbours: None };
+        let (neighbours, console) = (None, axum::Router::new());
+        let api = Api { inbox, state_dir, clock, reload, log, filters, neighbours, console };
         let listener = local::listen(&local::socket(dir.path())).expect("listens");
         let serving = tokio::spawn(async move { axum::serve(listener, routes(api)).await });
         let os = Rc::new(crate::agent::testing::IdleOs);

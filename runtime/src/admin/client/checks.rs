@@ -62,7 +62,7 @@ pub(super) fn named(key: &str, value: Option<&str>) -> String {
 }
 
 /// Percent-encodes a text for the query of a URL (RFC 3986, section 2.1).
-fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
             char::from(byte).to_string()

@@ -17,13 +17,13 @@ fn board_of(name: &str, state: State, phase: Phase) -> HealthBoard {
 }
 
 /// A server on a free port.
-fn served(board: &HealthBoard) -> (HealthServer, u16) {
+fn served(board: &HealthBoard) -> (ServiceThread, u16) {
     let port = std::net::TcpListener::bind(("::", 0))
         .or_else(|_| std::net::TcpListener::bind(("0.0.0.0", 0)))
         .and_then(|listener| listener.local_addr())
         .expect("a free port")
         .port();
-    let server = HealthServer::start(port, board.clone()).expect("starts");
+    let server = start(port, board.clone()).expect("starts");
     let begun = Instant::now();
     while Stream::connect(("127.0.0.1", port)).is_err() {
         assert!(begun.elapsed() < Duration::from_secs(10), "nobody listens");

@@ -32,8 +32,9 @@ use crate::transport::{
     visitors::{FailedConnections, UnverifiedConnection, must_go},
 };
 
-/// Requests of members at once; a further one waits.
-const REQUESTS_MAX: usize = 32;
+/// Requests of members at once; a further one waits. Each of up to 31 other nodes always has one
+/// open, with which it watches this node; they must leave room for commands.
+const REQUESTS_MAX: usize = 96;
 
 /// How far a connection has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -49,7 +49,7 @@ fn state_lists_resources_the_rule_and_the_loop_counter() {
     let mut node = samples::node_status(&[]);
     node.modules.push(module());
     let snapshot = NodeSnapshot::of(Instant::from_millis(70_000), node);
-    let text = state::text_of(&snapshot, true, false);
+    let text = state::text_of(&snapshot, &[], true, false);
     for part in [
         "resource       custom.disk down 60 s, remote up: 3 % free\n",
         "resource       proc.ledger up 60 s\n",
@@ -59,7 +59,7 @@ fn state_lists_resources_the_rule_and_the_loop_counter() {
     ] {
         assert!(text.contains(part), "{part:?} is missing in:\n{text}");
     }
-    let short = state::text_of(&snapshot, false, false);
+    let short = state::text_of(&snapshot, &[], false, false);
     assert!(!short.contains("resource") && short.contains("switched off   errd"), "{short}");
 }
 

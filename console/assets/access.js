@@ -1,0 +1,29 @@
+// The lock. The server refuses the orders of a locked session; this asks for the password then.
+on("DOMContentLoaded", () => {
+  const dialog = one("#unlock"), sign = one("#locked");
+  if (!dialog) return;
+  const LOCKED = 423, DRAFT_BYTES_MAX = 250000;
+  let refused;
+  function ask({ detail: { form, status } }) {
+    if (status !== LOCKED) return;
+    refused = form;
+    dialog.showModal();
+  }
+  sign.onclick = () => dialog.showModal();
+  one("#stay-locked").onclick = () => dialog.close();
+  dialog.onclose = () => one("form", dialog).reset();
+  on("havre:session", ({ detail }) => sign.hidden = !detail.locked);
+  on("havre:checked", ask);
+  on("havre:answered", ask);
+  on("havre:answered", ({ detail: { form, status } }) => {
+    if (!dialog.contains(form) || status !== 200) return;
+    dialog.close();
+    sign.hidden = true;
+    // The order is not sent again by itself: things may have changed meanwhile.
+    if (refused?.dataset.check) refused.elements[0].dispatchEvent(new Event("input", { bubbles: true }));
+  });
+  on("formdata", ({ target, formData }) => {
+    const isLarge = () => `${new URLSearchParams(formData)}`.length > DRAFT_BYTES_MAX;
+    if (target.dataset.continue && isLarge()) formData.delete("draft");
+  });
+});

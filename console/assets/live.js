@@ -1,0 +1,111 @@
+// Keeps the page current, and says so when it is not. "havre:session" passes on news of the session.
+on("DOMContentLoaded", () => {
+  const SILENCE_MS = 5000, RETRY_MS = 2000;
+  const signedIn = one("#age");
+  const rendered = new Map(all("[data-region]").map(region => [region.id, region.outerHTML]));
+  // No revision is believed until the page was fetched after it was told.
+  let stream, told, shown, tickets = {}, fetching = false, ended = false;
+  let confirmed = Date.now(), heard = 0, tried = 0, fetched = Date.now(), graceUntil = 0;
+
+  function replace(region, next) {
+    if (!next || rendered.get(region.id) === next.outerHTML || one("[aria-busy]", region)) return;
+    rendered.set(region.id, next.outerHTML);
+    const focused = region.contains(document.activeElement) && document.activeElement;
+    const open = all("details[open] > summary", region).map(summary => summary.textContent);
+    const answers = all("form[id] > .answer", region).map(answer => [answer.parentNode.id, answer]);
+    region.toggleAttribute("data-refresh", next.hasAttribute("data-refresh"));
+    region.replaceChildren(...next.childNodes);
+    for (const summary of all("summary", region)) {
+      summary.parentNode.open ||= open.includes(summary.textContent);
+    }
+    for (const [form, answer] of answers) (document.getElementById(form) ?? region).append(answer);
+    // By what it says and where it leads: the focus must never slip to another order.
+    if (focused) all(focused.tagName, region).find(other => other.isEqualNode(focused))?.focus();
+  }
+
+  async function refresh() {
+    if (fetching) return;
+    fetching = true;
+    const wanted = told, begun = Date.now();
+    try {
+      const options = { headers: { "havre-refresh": "1" }, signal: AbortSignal.timeout(20000) };
+      const answer = await fetch(location.href, options);
+      const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+      ended = answer.status === 401;
+      if (answer.redirected || answer.status === 404 && one("[data-region]:not(#strip)")) {
+        return location.assign(answer.url);
+      }
+      if (ended || !one("#content", page)) return;
+      showTimes(page);
+      for (const region of all("[data-region]")) replace(region, page.getElementById(region.id));
+      document.title = page.title;
+      if (signedIn) signedIn.dataset.token = one("#age", page).dataset.token;
+      shown = wanted;
+      confirmed = Math.max(confirmed, begun);
+    } catch {
+      // The page's age grows, which is what people are told.
+    } finally {
+      fetching = false;
+      fetched = Date.now();
+    }
+    judge();
+    if (shown === wanted && shown !== told) refresh();
+  }
+
+  function listen() {
+    stream?.close();
+    tried = Date.now();
+    // A daemon that was restarted counts its revisions anew.
+    told = shown = undefined;
+    stream = new EventSource("/live");
+    stream.onerror = ({ target }) => {
+      // Refused rather than unreachable: the page finds out whether its session has ended.
+      if (target.readyState === EventSource.CLOSED) refresh();
+      target.close();
+    };
+    stream.onmessage = ({ data }) => {
+      const { revision, session } = JSON.parse(data);
+      [heard, told, tickets] = [Date.now(), revision, session.tickets];
+      tell("havre:session", session);
+      if (told === shown) confirmed = heard;
+      else refresh();
+    };
+  }
+
+  function judge() {
+    if (!signedIn) return;
+    const seconds = Math.round((Date.now() - confirmed) / 1000);
+    const old = ended || Date.now() - confirmed > SILENCE_MS;
+    document.body.classList.toggle("lost", old);
+    for (const button of all("#content :is(button, .btn)")) button.inert = old;
+    one("#ended").hidden = !ended;
+    one("#lost").hidden = ended || !old || Date.now() < graceUntil;
+    if (old) one("#lost-age").textContent = seconds < 120 ? `${seconds} s` : `${seconds / 60 | 0} min`;
+    if (old && !document.hidden) document.title = `${one(".when-lost").textContent} · Havre`;
+  }
+
+  function tick() {
+    // Browsers allow six connections to a server: hidden tabs give theirs back.
+    if (document.hidden) return stream?.close();
+    const closed = !stream || stream.readyState === EventSource.CLOSED;
+    const silent = Date.now() - Math.max(heard, tried) > SILENCE_MS;
+    if (signedIn && (silent || closed && Date.now() - tried > RETRY_MS)) listen();
+    if (one("[data-refresh]") && Date.now() - fetched > 1000) refresh();
+    judge();
+  }
+
+  on("visibilitychange", () => {
+    [tried, graceUntil] = [0, Date.now() + 1000];
+    tick();
+  });
+  on("havre:answered", refresh);
+  on("submit", ({ target: form }) => {
+    if (!form.dataset.continue) return;
+    form.ticket.value = tickets[form.dataset.continue] ?? "";
+    form.to.value = location.pathname + location.search;
+    form.draft.value = draft();
+  });
+  one("#ended a")?.addEventListener("click", () => sessionStorage.draft = draft());
+  setInterval(tick, 250);
+  tick();
+});

@@ -1,0 +1,185 @@
+//! The cluster's own accounts, in the settings that every node keeps.
+
+use std::{collections::BTreeMap, num::NonZeroU32};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA512};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+
+use super::{AccessError, secrets};
+use crate::{shared::SharedSettings, visit::AccountRole};
+
+const PREFIX: &str = "people/";
+pub(super) const NAME_CHARS_MAX: usize = 40;
+pub(crate) const PASSWORD_CHARS_MIN: usize = 10;
+pub(super) const PASSWORD_CHARS_MAX: usize = 200;
+/// Source: OWASP, Password Storage Cheat Sheet (2023), for PBKDF2 with SHA-512.
+const ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).expect("not zero");
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct LocalAccount {
+    pub(super) role: AccountRole,
+    pub(super) password: PasswordHash,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct PasswordHash {
+    rounds: NonZeroU32,
+    salt: String,
+    hash: String,
+}
+
+/// Somebody who has given the right password.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct KnownPerson {
+    pub(super) name: String,
+    pub(super) proof: PersonProof,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum PersonProof {
+    /// Holds as long as the account has the password with this salt.
+    Local { salt: String },
+}
+
+impl AccountRole {
+    /// As the command line has it; the same in every language.
+    pub(super) const fn word(self) -> &'static str {
+        ["monitor", "control", "admin"][self as usize]
+    }
+}
+
+impl KnownPerson {
+    /// What the person may do now; `None` if the proof holds no longer.
+    pub(super) fn role(&self, shared: &SharedSettings) -> Option<AccountRole> {
+        match &self.proof {
+            PersonProof::Local { salt } => {
+                let account = named(shared, &self.name).ok()?;
+                (account.password.salt == *salt).then_some(account.role)
+            }
+        }
+    }
+}
+
+impl LocalAccount {
+    pub(super) fn person(&self, name: &str) -> KnownPerson {
+        let proof = PersonProof::Local { salt: self.password.salt.clone() };
+        KnownPerson { name: normal(name), proof }
+    }
+}
+
+impl PasswordHash {
+    /// Matches no password, and takes as long as any other to say so.
+    pub(super) fn of_nobody() -> Self {
+        Self { rounds: ROUNDS, salt: String::new(), hash: STANDARD.encode([0; 32]) }
+    }
+
+    async fn of(password: &str) -> Result<Self, AccessError> {
+        let (salt, text) = (secrets::random_text(), password.to_owned());
+        let derive = move || {
+            let mut hash = [0; 32];
+            pbkdf2::derive(PBKDF2_HMAC_SHA512, ROUNDS, salt.as_bytes(), text.as_bytes(), &mut hash);
+            Self { rounds: ROUNDS, salt, hash: STANDARD.encode(hash) }
+        };
+        Ok(spawn_blocking(derive).await?)
+    }
+
+    pub(super) async fn matches(self, password: &str) -> bool {
+        let (text, hash) = (password.to_owned(), STANDARD.decode(&self.hash).unwrap_or_default());
+        let verify = move || {
+            let salt = self.salt.as_bytes();
+            pbkdf2::verify(PBKDF2_HMAC_SHA512, self.rounds, salt, text.as_bytes(), &hash).is_ok()
+        };
+        spawn_blocking(verify).await.unwrap_or(false)
+    }
+}
+
+/// Phones capitalise what is typed, and add a space.
+pub(super) fn normal(name: &str) -> String {
+    name.trim().to_lowercase()
+}
+
+fn key(name: &str) -> String {
+    format!("{PREFIX}{}", normal(name))
+}
+
+pub(super) fn all(shared: &SharedSettings) -> BTreeMap<String, LocalAccount> {
+    shared.under(PREFIX)
+}
+
+pub(super) fn named(shared: &SharedSettings, name: &str) -> Result<LocalAccount, AccessError> {
+    shared.get(&key(name)).ok_or_else(|| AccessError::NoAccount(name.to_owned()))
+}
+
+/// Whether an account may have this name and this password.
+pub(crate) fn check(name: &str, password: &str) -> Result<(), AccessError> {
+    let name = normal(name);
+    let is_plain = name.starts_with(char::is_alphanumeric)
+        && name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
+    // In the command log, `root` is whoever uses the command line.
+    if !is_plain || name.chars().count() > NAME_CHARS_MAX || name == "root" {
+        return Err(AccessError::BadName);
+    }
+    let fits = (PASSWORD_CHARS_MIN..=PASSWORD_CHARS_MAX).contains(&password.chars().count());
+    if fits && normal(password) != name { Ok(()) } else { Err(AccessError::BadPassword) }
+}
+
+pub(crate) async fn create(
+    shared: &SharedSettings,
+    name: &str,
+    role: AccountRole,
+    password: &str,
+) -> Result<(), AccessError> {
+    if named(shared, name).is_ok() {
+        return Err(AccessError::NameTaken(normal(name)));
+    }
+    check(name, password)?;
+    let password = PasswordHash::of(password).await?;
+    Ok(shared.set(&key(name), &LocalAccount { role, password }).await?)
+}
+
+pub(super) async fn set_password(
+    shared: &SharedSettings,
+    name: &str,
+    password: &str,
+) -> Result<(), AccessError> {
+    check(name, password)?;
+    let password = PasswordHash::of(password).await?;
+    let account = LocalAccount { password, ..named(shared, name)? };
+    Ok(shared.set(&key(name), &account).await?)
+}
+
+pub(super) async fn set_role(
+    shared: &SharedSettings,
+    name: &str,
+    role: AccountRole,
+) -> Result<(), AccessError> {
+    if role != AccountRole::Admin {
+        check_dispensable(shared, name)?;
+    }
+    let account = LocalAccount { role, ..named(shared, name)? };
+    Ok(shared.set(&key(name), &account).await?)
+}
+
+pub(super) async fn remove(shared: &SharedSettings, name: &str) -> Result<(), AccessError> {
+    check_dispensable(shared, name)?;
+    Ok(shared.remove(&key(name)).await?)
+}
+
+fn check_dispensable(shared: &SharedSettings, name: &str) -> Result<(), AccessError> {
+    let is_admin = |account: &LocalAccount| account.role == AccountRole::Admin;
+    let admins = all(shared).into_values().filter(is_admin).count();
+    if is_admin(&named(shared, name)?) && admins == 1 {
+        Err(AccessError::LastAdmin)
+    } else {
+        Ok(())
+    }
+}
+
+/// 80 random bits, as `k3vq-8mzp-w2hd-r7ta`, without the characters that look alike.
+pub(crate) fn generate_password() -> String {
+    const SIGNS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+    let sign = |byte: u8| char::from(SIGNS[usize::from(byte) % SIGNS.len()]);
+    [(); 4].map(|()| String::from_iter(secrets::random::<4>().map(sign))).join("-")
+}

@@ -1,0 +1,219 @@
+//! The certificate that this node shows to browsers: one that was installed, or else one of the
+//! console's [`authority`], renewed by itself.
+//!
+//! A browser that was told to accept a certificate warns again at another one, so it is replaced
+//! only when it must be. That of a machine without a cluster even outlasts the set-up: the key that
+//! signed it becomes the key of the cluster's authority.
+
+pub(super) mod authority;
+
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+
+use havre_runtime::cluster::ClusterMembership;
+use rustls::{
+    CertificateError, ServerConfig,
+    client::verify_server_name,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    server::ParsedCertificate,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::{Mutex, watch},
+    time::timeout,
+};
+use tracing::warn;
+
+use self::authority::ConsoleAuthority;
+use super::{AccessError, hosts, secrets};
+use crate::{
+    service::{Console, now_ms},
+    shared::SharedSettings,
+};
+
+const ISSUED_RECORD: &str = "certificate";
+const INSTALLED_RECORD: &str = "installed-certificate";
+const UNJOINED_RECORD: &str = "unjoined-authority";
+const DAY_MS: u64 = 86_400_000;
+const RENEW_BEFORE_MS: u64 = 60 * DAY_MS;
+/// Short enough for a clock that is set after the daemon's start.
+const REVIEW_PERIOD: Duration = Duration::from_secs(600);
+
+/// Certificates, the machine's own first, and its private key; both PEM.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CertificateFiles {
+    pub(super) chain: String,
+    pub(super) key: String,
+}
+
+#[derive(Clone)]
+pub(crate) struct ShownCertificate {
+    tls: Arc<ServerConfig>,
+    der: CertificateDer<'static>,
+    pub(super) issuer: String,
+    begins_ms: u64,
+    pub(crate) ends_ms: u64,
+}
+
+#[derive(Default)]
+pub(super) struct CertificateState {
+    shown: watch::Sender<Option<ShownCertificate>>,
+    /// An authority that a full disk did not take. Held during a review.
+    unsaved: Mutex<Option<ConsoleAuthority>>,
+}
+
+impl ShownCertificate {
+    fn of(files: &CertificateFiles) -> Result<Self, AccessError> {
+        let der = CertificateDer::from_pem_slice(files.chain.as_bytes())?;
+        let chain = CertificateDer::pem_slice_iter(files.chain.as_bytes());
+        let key = PrivateKeyDer::from_pem_slice(files.key.as_bytes())?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut tls = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_single_cert(chain.collect::<Result<_, _>>()?, key)?;
+        // Without it, two connections of TLS 1.2 can be given the same exported key (RFC 7627).
+        tls.require_ems = true;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der)
+            .map_err(|_| rustls::Error::from(CertificateError::BadEncoding))?;
+        let [begins_ms, ends_ms] = [parsed.validity().not_before, parsed.validity().not_after]
+            .map(|time| u64::try_from(time.timestamp()).unwrap_or(0) * 1_000);
+        let issuer = parsed.issuer().to_string();
+        Ok(Self { tls: Arc::new(tls), der: der.clone(), issuer, begins_ms, ends_ms })
+    }
+
+    async fn load(state_dir: &Path, record: &'static str) -> Option<Self> {
+        Self::of(&secrets::load(state_dir, record).await?).ok()
+    }
+
+    pub(super) fn names(&self, host: &str) -> bool {
+        let both = ParsedCertificate::try_from(&self.der).ok().zip(ServerName::try_from(host).ok());
+        both.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
+    }
+
+    pub(super) fn is_from(&self, authority: &ConsoleAuthority) -> bool {
+        self.issuer.ends_with(&authority.name)
+    }
+
+    fn will_do(&self, authority: &ConsoleAuthority, needed: &BTreeSet<String>, now: u64) -> bool {
+        self.is_from(authority)
+            && (self.begins_ms..self.ends_ms.saturating_sub(RENEW_BEFORE_MS)).contains(&now)
+            && needed.intersection(&authority.hosts).all(|host| self.names(host))
+    }
+}
+
+/// What a machine without a cluster shows; the same after a restart. `addresses` are all that it
+/// has: the certificate outlasts the set-up if those of `cluster.xml` are among them.
+pub(crate) async fn unjoined(
+    state_dir: &Path,
+    addresses: &[String],
+) -> Result<Arc<ServerConfig>, AccessError> {
+    let hosts = hosts::of_this_machine(addresses.iter().cloned());
+    let authority = secrets::load::<ConsoleAuthority>(state_dir, UNJOINED_RECORD).await;
+    let kept = ShownCertificate::load(state_dir, ISSUED_RECORD).await;
+    if let Some((authority, kept)) = authority.zip(kept)
+        && authority.hosts == hosts
+        && kept.will_do(&authority, &hosts, now_ms())
+    {
+        return Ok(kept.tls);
+    }
+    let authority = ConsoleAuthority::create(hosts, now_ms())?;
+    let files = authority.issue(&authority.hosts, now_ms())?;
+    secrets::store(state_dir, UNJOINED_RECORD, &authority).await?;
+    secrets::store(state_dir, ISSUED_RECORD, &files).await?;
+    Ok(ShownCertificate::of(&files)?.tls)
+}
+
+/// Makes what signed the certificate of [`unjoined`] the authority of a new cluster.
+pub(super) async fn adopt(
+    state_dir: &Path,
+    own: &ClusterMembership,
+    shared: &SharedSettings,
+) -> Result<(), AccessError> {
+    let first = secrets::load::<ConsoleAuthority>(state_dir, UNJOINED_RECORD).await;
+    let Some(first) = first else { return Ok(()) };
+    let mut authority = first.widened(&hosts::of_cluster(own, shared))?;
+    authority.generation = 1;
+    authority.share(own, shared).await?;
+    secrets::store(state_dir, UNJOINED_RECORD, &()).await
+}
+
+/// Keeps the certificate current. Returns once there is one, with what gives the current one.
+pub(super) async fn start(console: &Arc<Console>) -> impl Fn() -> Arc<ServerConfig> + use<> {
+    let mut shown = console.access.certificate.shown.subscribe();
+    let (console, mut changes) = (Arc::clone(console), console.shared.changes());
+    tokio::spawn(async move {
+        loop {
+            if let Err(error) = review(&console).await {
+                warn!(%error, "the console's certificate is not renewed, or not stored");
+            }
+            drop(timeout(REVIEW_PERIOD, changes.changed()).await);
+        }
+    });
+    drop(shown.wait_for(Option::is_some).await);
+    move || Arc::clone(&shown.borrow().as_ref().expect("it was waited for").tls)
+}
+
+/// `None` if this node serves no browsers.
+pub(crate) fn shown(console: &Console) -> Option<ShownCertificate> {
+    console.access.certificate.shown.borrow().clone()
+}
+
+/// Shows a certificate even if the disk is full: that is when people need the console.
+async fn review(console: &Console) -> Result<(), AccessError> {
+    let Console { membership: own, shared, .. } = console;
+    let (state, state_dir, now) = (&console.access.certificate, console.state_dir(), now_ms());
+    let mut unsaved = state.unsaved.lock().await;
+    let authority = match ConsoleAuthority::in_force(own, shared) {
+        Some(authority) => authority,
+        None => {
+            let create = || ConsoleAuthority::create(hosts::of_cluster(own, shared), now);
+            let authority = unsaved.take().map_or_else(create, Ok)?;
+            *unsaved = authority.share(own, shared).await.is_err().then(|| authority.clone());
+            authority
+        }
+    };
+    let needed = BTreeSet::from_iter(hosts::addresses_of(own, shared, own.name()));
+    let installed = ShownCertificate::load(state_dir, INSTALLED_RECORD).await;
+    let stored = ShownCertificate::load(state_dir, ISSUED_RECORD).await;
+    let mut issued = [shown(console), stored].into_iter().flatten();
+    let issued = issued.find(|one| one.will_do(&authority, &needed, now));
+    if let Some(good) = installed.filter(|one| now < one.ends_ms).or(issued) {
+        state.shown.send_replace(Some(good));
+        return Ok(());
+    }
+    let hosts = hosts::of_this_machine(needed.into_iter().chain([own.name().to_owned()]));
+    let files = authority.issue(&hosts, now)?;
+    state.shown.send_replace(Some(ShownCertificate::of(&files)?));
+    secrets::store(state_dir, ISSUED_RECORD, &files).await
+}
+
+/// Makes this node show the company's own certificate; `None` goes back to the console's.
+pub(super) async fn install(
+    console: &Console,
+    files: Option<&CertificateFiles>,
+) -> Result<(), AccessError> {
+    if let Some(files) = files
+        && ShownCertificate::of(files)?.ends_ms <= now_ms()
+    {
+        return Err(rustls::Error::from(CertificateError::Expired).into());
+    }
+    secrets::store(console.state_dir(), INSTALLED_RECORD, &files).await?;
+    review(console).await
+}
+
+/// Replaces the authority by one for the names and addresses of today.
+pub(super) async fn renew_authority(console: &Console) -> Result<(), AccessError> {
+    let Console { membership: own, shared, .. } = console;
+    let mut new = ConsoleAuthority::create(hosts::of_cluster(own, shared), now_ms())?;
+    new.generation = ConsoleAuthority::in_force(own, shared).map_or(0, |old| old.generation) + 1;
+    new.share(own, shared).await?;
+    review(console).await
+}
+
+/// SHA-256 of a certificate, as browsers show it.
+pub(super) fn fingerprint(pem: &str) -> String {
+    let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return String::new() };
+    let hash = ring::digest::digest(&ring::digest::SHA256, &der);
+    Vec::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02X}"))).join(" ")
+}

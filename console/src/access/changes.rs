@@ -1,0 +1,159 @@
+//! Every change of who gets in and how, whether a page or a command asks for it: made here, written
+//! into the command log, and brought to the nodes that answer.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use axum::{
+    Extension, Json,
+    extract::State,
+    routing::{get, post},
+};
+use futures_util::future::join_all;
+use havre_runtime::admin::api::{Caller, RefusedRequest};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::{
+    AccessError, accounts,
+    certificate::{self, CertificateFiles, authority::ConsoleAuthority},
+    hosts,
+    sessions::SessionTimes,
+};
+use crate::{
+    routes::{Operation, RouteTable},
+    service::{Console, ConsoleState},
+    shared::exchange,
+    visit::AccountRole,
+};
+
+pub(super) const PATH: &str = "/api/v1/access";
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(4);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "change", rename_all = "snake_case")]
+pub(super) enum AccessChange {
+    Add { name: String, role: AccountRole, password: String },
+    Password { name: String, password: String },
+    Role { name: String, role: AccountRole },
+    Remove { name: String },
+    Address { node: String, url: Option<String> },
+    Sessions { times: SessionTimes },
+    Certificate { files: Option<CertificateFiles> },
+    RenewAuthority,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(super) struct AccessChanged {
+    /// Nodes that get the change when they answer again.
+    pub(super) unreached: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(super) struct AccessSummary {
+    pub(super) accounts: BTreeMap<String, AccountRole>,
+    /// Where browsers reach each node.
+    pub(super) addresses: BTreeMap<String, String>,
+    pub(super) sessions: SessionTimes,
+    /// The certificate of the console's authority, PEM.
+    pub(super) authority: Option<String>,
+    /// Hosts of `addresses` for which that authority may not vouch.
+    pub(super) uncovered: Vec<String>,
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let operation = Operation::get(PATH, "The console's accounts, addresses and authority.");
+    table.interface(operation.answers::<AccessSummary>(), get(summary));
+    let operation = Operation::post(PATH, "Changes the console's accounts, or how it is reached.");
+    table.interface(operation.takes::<AccessChange>().answers::<AccessChanged>(), post(take));
+}
+
+async fn summary(State(console): ConsoleState) -> Json<AccessSummary> {
+    let (shared, nodes) = (&console.shared, console.nodes().iter());
+    let authority = ConsoleAuthority::in_force(&console.membership, shared);
+    let is_outside = |host: &String| authority.iter().any(|one| !one.hosts.contains(host));
+    let hosts = nodes.clone().map(|node| hosts::host_of(&console, node));
+    Json(AccessSummary {
+        accounts: accounts::all(shared).into_iter().map(|(name, one)| (name, one.role)).collect(),
+        addresses: nodes.map(|node| (node.clone(), hosts::url_of(&console, node))).collect(),
+        sessions: SessionTimes::of(shared),
+        uncovered: hosts.filter(is_outside).collect(),
+        authority: authority.map(|authority| authority.files.chain),
+    })
+}
+
+async fn take(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Json(change): Json<AccessChange>,
+) -> Result<Json<AccessChanged>, RefusedRequest> {
+    change.make(&console, caller).await?;
+    Ok(Json(spread(&console).await))
+}
+
+/// Waits until the nodes that answer have the settings of this one.
+pub(super) async fn spread(console: &Console) -> AccessChanged {
+    let mut exchanges = Vec::new();
+    for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
+        exchanges.push(async move {
+            let exchanged = timeout(EXCHANGE_TIMEOUT, exchange::with(console, node)).await;
+            (!matches!(exchanged, Ok(Ok(())))).then(|| node.clone())
+        });
+    }
+    AccessChanged { unreached: join_all(exchanges).await.into_iter().flatten().collect() }
+}
+
+impl AccessChange {
+    /// In a task of its own: hanging up must not leave a change without its line in the log.
+    pub(super) async fn make(
+        self,
+        console: &Arc<Console>,
+        caller: Caller,
+    ) -> Result<(), AccessError> {
+        let console = Arc::clone(console);
+        let made = tokio::spawn(async move {
+            let _turn = console.access.changing.lock().await;
+            self.apply(&console).await?;
+            console.note(&caller, &format!("console {}", self.command()), "done");
+            Ok(())
+        });
+        made.await?
+    }
+
+    async fn apply(&self, console: &Console) -> Result<(), AccessError> {
+        let shared = &console.shared;
+        match self {
+            Self::Add { name, role, password } => {
+                accounts::create(shared, name, *role, password).await
+            }
+            Self::Password { name, password } => {
+                accounts::set_password(shared, name, password).await
+            }
+            Self::Role { name, role } => accounts::set_role(shared, name, *role).await,
+            Self::Remove { name } => accounts::remove(shared, name).await,
+            Self::Address { node, url } => hosts::choose(console, node, url.as_deref()).await,
+            Self::Sessions { times } => times.set(shared).await,
+            Self::Certificate { files } => certificate::install(console, files.as_ref()).await,
+            Self::RenewAuthority => certificate::renew_authority(console).await,
+        }
+    }
+
+    /// Without its secrets.
+    fn command(&self) -> String {
+        use accounts::normal;
+        match self {
+            Self::Add { name, role, .. } => format!("add {} --role {}", normal(name), role.word()),
+            Self::Password { name, .. } => format!("password {}", normal(name)),
+            Self::Role { name, role } => format!("role {} {}", normal(name), role.word()),
+            Self::Remove { name } => format!("remove {}", normal(name)),
+            Self::Address { node, url: Some(url) } => format!("address {node} {url}"),
+            Self::Address { node, url: None } => format!("address {node} --reset"),
+            Self::Sessions { times: SessionTimes { lock_seconds, end_seconds } } => {
+                format!("sessions --lock-after {lock_seconds} --end-after {end_seconds}")
+            }
+            Self::Certificate { files: Some(_) } => "certificate".to_owned(),
+            Self::Certificate { files: None } => "certificate --remove".to_owned(),
+            Self::RenewAuthority => "authority --renew".to_owned(),
+        }
+    }
+}

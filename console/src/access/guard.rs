@@ -1,0 +1,212 @@
+//! Stands before every route: finds out who asks, and whether they may.
+//!
+//! An order of a browser must come from our own origin, with the token of its session, and with a
+//! number that no order had before. A program has no session: it sends its password.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension,
+    extract::{Request, State},
+    http::{
+        HeaderMap, HeaderValue, StatusCode,
+        header::{SET_COOKIE, WWW_AUTHENTICATE},
+        request::Parts,
+    },
+    middleware::Next,
+    response::{IntoResponse, Response},
+};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use havre_runtime::admin::api::{Caller, RefusedRequest};
+use maud::html;
+
+use super::{
+    AccessError,
+    listener::places::{ConnectionPlace, ConnectionStanding},
+    passwords, refusals,
+    sessions::{self, FoundSession},
+    signin, tickets, words,
+};
+use crate::{
+    page::{self, Screen},
+    routes::RouteAudience,
+    service::Console,
+    visit::{AccountRole, Visit},
+    words::Language,
+};
+
+pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+/// Whether a page of this very host and port has sent the request.
+pub(crate) fn is_own_origin(headers: &HeaderMap) -> bool {
+    let origin = header(headers, "origin").and_then(|origin| origin.strip_prefix("https://"));
+    origin.is_some() && origin == header(headers, "host")
+}
+
+/// No page can leave these headers out, and every POST of a browser has the first.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key("origin") || headers.contains_key("sec-fetch-site")
+}
+
+/// Whether a page asks by itself, without its person.
+fn is_background(head: &Parts) -> bool {
+    head.headers.contains_key("havre-refresh") || head.uri.path() == "/live"
+}
+
+pub(super) async fn check(
+    State((console, audience)): State<(Arc<Console>, RouteAudience)>,
+    Extension(place): Extension<ConnectionPlace>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut head, body) = request.into_parts();
+    let language = Language::of(&head.headers);
+    let found = sessions::of_request(&console, &head.headers);
+    if found.is_some() {
+        place.raise(ConnectionStanding::Known);
+    }
+    match (audience, found) {
+        (RouteAudience::Open, _) => {
+            let is_free = head.method.is_safe() || head.uri.path() == tickets::PATH;
+            if !is_free && !is_own_origin(&head.headers) {
+                return AccessError::OtherOrigin.in_form(language).into_response();
+            }
+        }
+        (RouteAudience::Page(_), None) => return without_session(&head, language),
+        (RouteAudience::Program(role), None) => {
+            match program(&console, &place, &head, role).await {
+                Ok(caller) => drop(head.extensions.insert(caller)),
+                Err(error) => return refuse_program(&head, error),
+            }
+        }
+        (RouteAudience::Page(needed) | RouteAudience::Program(needed), Some(found)) => {
+            let (name, role) = (found.session.person.name.clone(), found.role);
+            let (address, token) = (place.address, found.token());
+            let visit = Visit { console, language, name, role, address, token };
+            let request = Request::from_parts(head, body);
+            return with_session(visit, &found, needed, request, next).await;
+        }
+    }
+    next.run(Request::from_parts(head, body)).await
+}
+
+fn without_session(head: &Parts, language: Language) -> Response {
+    let to = signin::path_of(&head.uri);
+    if !head.method.is_safe() && !is_own_origin(&head.headers) {
+        AccessError::OtherOrigin.in_form(language).into_response()
+    } else if !head.method.is_safe() || is_background(head) {
+        AccessError::NoSession.in_form(language).into_response()
+    } else if header(&head.headers, "sec-fetch-site") == Some("cross-site") {
+        // A link in a mail comes without the cookie; asked for by our own page, it has it.
+        tickets::onward(language, to, "").into_response()
+    } else {
+        signin::redirect(to).into_response()
+    }
+}
+
+async fn with_session(
+    visit: Visit,
+    found: &FoundSession,
+    needed: AccountRole,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (console, (mut head, body)) = (&visit.console, request.into_parts());
+    let is_order = !head.method.is_safe();
+    if is_order && let Err(error) = check_order(&visit, found, needed, &head) {
+        if !matches!(error, AccessError::Locked) {
+            let what = format!("{} {}", head.method, head.uri.path());
+            refusals::note(console, &visit.name, visit.address, &what, &error);
+        }
+        return error.in_form(visit.language).into_response();
+    }
+    if !visit.may(needed) {
+        return refuse_page(&visit, &AccessError::NeedsRole(needed));
+    }
+    if !is_background(&head) {
+        found.note_activity(console);
+    }
+    let secret = sessions::secret_in(console, &head.headers).unwrap_or_default();
+    let cookie = HeaderValue::try_from(sessions::cookie_line(&console.membership, secret));
+    head.extensions.insert(visit.caller());
+    head.extensions.insert(visit.clone());
+    let mut response = next.run(Request::from_parts(head, body)).await;
+    let kind = header(response.headers(), "content-type");
+    let is_file = kind.is_some_and(|kind| !kind.starts_with("text/html"));
+    // Pages stay live under the lock, but files that not everybody may have stay here.
+    if found.is_locked && needed > AccountRole::Monitor && is_file {
+        return refuse_page(&visit, &AccessError::Locked);
+    }
+    if !is_order && let Ok(cookie) = cookie {
+        response.headers_mut().append(SET_COOKIE, cookie);
+    }
+    response
+}
+
+fn check_order(
+    visit: &Visit,
+    found: &FoundSession,
+    needed: AccountRole,
+    head: &Parts,
+) -> Result<(), AccessError> {
+    let [token, once] = ["havre-token", "havre-once"].map(|name| header(&head.headers, name));
+    // Hashes are compared in constant time.
+    let hash = |token: &str| blake3::hash(token.as_bytes());
+    if !is_own_origin(&head.headers) {
+        Err(AccessError::OtherOrigin)
+    } else if token.map(hash) != Some(hash(&visit.token)) || once.is_none() {
+        Err(AccessError::WrongToken)
+    } else if !found.is_new_order(&visit.console, once.unwrap_or_default()) {
+        Err(AccessError::Repeated)
+    } else if !visit.may(needed) {
+        Err(AccessError::NeedsRole(needed))
+    } else if found.is_locked && !signin::OPEN_WHEN_LOCKED.contains(&head.uri.path()) {
+        Err(AccessError::Locked)
+    } else {
+        Ok(())
+    }
+}
+
+fn refuse_page(visit: &Visit, error: &AccessError) -> Response {
+    let title = words::not_allowed(visit.language);
+    let content = html! { section.card { h1 { (title) } p { (error.sentence(visit.language)) } } };
+    (error.status(), page::whole(visit, Screen::Application, &title, content)).into_response()
+}
+
+async fn program(
+    console: &Arc<Console>,
+    place: &ConnectionPlace,
+    head: &Parts,
+    needed: AccountRole,
+) -> Result<Caller, AccessError> {
+    // A browser that was once given a password sends it along for any site that asks.
+    if !head.method.is_safe() && is_from_browser(&head.headers) {
+        return Err(AccessError::OtherOrigin);
+    }
+    let (name, password) = basic(&head.headers).ok_or(AccessError::WrongPassword)?;
+    let person = passwords::check_program(console, place, &name, &password).await?;
+    place.raise(ConnectionStanding::Known);
+    if person.role(&console.shared) < Some(needed) {
+        let what = format!("{} {}", head.method, head.uri.path());
+        let error = AccessError::NeedsRole(needed);
+        refusals::note(console, &person.name, place.address, &what, &error);
+        return Err(error);
+    }
+    Ok(refusals::caller(&person.name, place.address))
+}
+
+/// Name and password of RFC 7617.
+fn basic(headers: &HeaderMap) -> Option<(String, String)> {
+    let (scheme, encoded) = header(headers, "authorization")?.split_once(' ')?;
+    let both = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    let (name, password) = both.split_once(':')?;
+    scheme.eq_ignore_ascii_case("basic").then(|| (name.to_owned(), password.to_owned()))
+}
+
+fn refuse_program(head: &Parts, error: AccessError) -> Response {
+    let asks = error.status() == StatusCode::UNAUTHORIZED && !is_from_browser(&head.headers);
+    let challenge = [(WWW_AUTHENTICATE, r#"Basic realm="Havre", charset="UTF-8""#)];
+    (asks.then_some(challenge), RefusedRequest::from(error)).into_response()
+}

@@ -1,0 +1,150 @@
+//! The port for browsers: TLS, time-outs, and the headers of every answer. [`places`] bounds the
+//! connections. It knows nothing of the console, so that a machine without a cluster can use it.
+
+mod patience;
+pub(super) mod places;
+
+use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
+
+use axum::{
+    Router,
+    http::{HeaderValue, Request},
+    response::Response,
+};
+use havre_runtime::admin::port;
+use hyper::{
+    body::Incoming,
+    server::conn::http1,
+    service::{Service, service_fn},
+};
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    service::TowerToHyperService,
+};
+use rustls::{ConnectionCommon, ServerConfig};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    task::{AbortHandle, JoinSet},
+    time::{sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+use tracing::debug;
+
+use self::{patience::ImpatientStream, places::ConnectionPlace};
+use crate::words::Language;
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the head of a request; also how long a connection may be idle.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+const HEAD_BYTES_MAX: usize = 32 * 1024;
+/// After each new connection, so that handshakes cannot take a whole core.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
+/// The first byte of a TLS connection (RFC 8446, 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+
+/// Ends with `form-action`, so that the other nodes can be appended.
+pub(super) const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+    img-src 'self'; connect-src 'self'; base-uri 'none'; frame-ancestors 'none'; \
+    form-action 'self'";
+
+/// Without `Strict-Transport-Security`: it would bind every port of the host, the application's
+/// too, and leave no way past a certificate that has ended.
+const HEADERS: [(&str, &str); 7] = [
+    ("content-security-policy", CONTENT_POLICY),
+    ("cache-control", "no-store"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    // Under a stricter one, browsers post to another node with `Origin: null`.
+    ("referrer-policy", "strict-origin"),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+];
+
+/// An extension of every request.
+#[derive(Clone, Copy)]
+pub(crate) struct BrowserConnection {
+    pub(crate) address: IpAddr,
+    /// See [`exported_key`].
+    pub(crate) exported_key: [u8; 32],
+}
+
+/// A value that is equal at both ends only if nobody is between them (RFC 9266).
+pub(crate) fn exported_key<D>(tls: &ConnectionCommon<D>) -> Result<[u8; 32], rustls::Error> {
+    tls.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", Some(b""))
+}
+
+/// Serves `router` for ever. Dropping the future closes the port and all its connections.
+pub(crate) async fn attend(port: u16, tls: impl Fn() -> Arc<ServerConfig>, router: Router) {
+    let complaint = "the console's port cannot be opened; choose another with --console-port";
+    let listener = port::open(port, "console", complaint).await;
+    let mut tasks = JoinSet::new();
+    let mut present: Vec<(ConnectionPlace, AbortHandle)> = Vec::new();
+    loop {
+        let (stream, from) = port::accept(&listener, "a browser cannot be accepted").await;
+        while tasks.try_join_next().is_some() {}
+        present.retain(|(_, task)| !task.is_finished());
+        let place = ConnectionPlace::new(from.ip());
+        let served = converse(stream, tls(), router.clone(), place.clone());
+        let task = tasks.spawn(async move {
+            if let Err(error) = served.await {
+                debug!(%from, %error, "a browser's connection ended");
+            }
+        });
+        present.push((place, task));
+        while let Some(index) = places::must_go(present.iter().map(|(place, _)| place)) {
+            present.remove(index).1.abort();
+        }
+        sleep(ACCEPT_PAUSE).await;
+    }
+}
+
+async fn converse(
+    stream: TcpStream,
+    tls: Arc<ServerConfig>,
+    router: Router,
+    place: ConnectionPlace,
+) -> anyhow::Result<()> {
+    stream.set_nodelay(true)?;
+    let mut first = [0];
+    timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await??;
+    if first != [TLS_HANDSHAKE] {
+        return Ok(timeout(HANDSHAKE_TIMEOUT, ask_for_https(stream)).await??);
+    }
+    let handshake = TlsAcceptor::from(tls).accept(ImpatientStream::new(stream));
+    let stream = timeout(HANDSHAKE_TIMEOUT, handshake).await??;
+    let exported_key = exported_key(stream.get_ref().1)?;
+    let connection = BrowserConnection { address: place.address, exported_key };
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(connection);
+        answer(router.clone(), place.clone(), request)
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+    Ok(http.serve_connection(TokioIo::new(stream), service).await?)
+}
+
+async fn answer(
+    router: Router,
+    place: ConnectionPlace,
+    mut request: Request<Incoming>,
+) -> Result<Response, Infallible> {
+    place.await_turn().await;
+    request.extensions_mut().insert(place.clone());
+    let answered = TowerToHyperService::new(router).call(request.map(patience::timed));
+    let mut response = answered.await?;
+    place.answered();
+    for (name, value) in HEADERS {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    Ok(response)
+}
+
+/// Browsers speak plain HTTP to an address that was typed without `https://`.
+async fn ask_for_https(mut stream: TcpStream) -> std::io::Result<()> {
+    // Closing with unread bytes would reset the connection before the answer is shown.
+    stream.read_buf(&mut Vec::with_capacity(HEAD_BYTES_MAX)).await?;
+    let text = Language::ALL.map(super::words::use_https).join("\n");
+    let head = "HTTP/1.0 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8";
+    stream.write_all(format!("{head}\r\n\r\n{text}\n").as_bytes()).await
+}

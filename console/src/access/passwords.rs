@@ -1,0 +1,169 @@
+//! Checks passwords. Each address has one check at a time, and after wrong passwords a growing
+//! pause before the next. Nothing is counted against an account, so nobody can lock a person out.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::IpAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use havre_runtime::transport::visitors::network;
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    AccessError,
+    accounts::{self, KnownPerson, PasswordHash},
+    held,
+    listener::places::{ConnectionPlace, ConnectionStanding},
+    refusals, secrets,
+};
+use crate::service::Console;
+
+const FREE_FAILURES: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const FORGIVEN_AFTER: Duration = Duration::from_secs(900);
+const ADDRESSES_MAX: usize = 1_024;
+const WAITING_OF_ADDRESS_MAX: usize = 8;
+/// For how long, and for how many programs, a right password is not checked again.
+const REMEMBERED_FOR: Duration = Duration::from_secs(300);
+const REMEMBERED_MAX: usize = 64;
+
+type AddressTurn = Arc<tokio::sync::Mutex<Failures>>;
+
+struct Failures {
+    count: u32,
+    last: Instant,
+}
+
+pub(super) struct PasswordChecks {
+    addresses: Mutex<BTreeMap<IpAddr, AddressTurn>>,
+    /// One hash at a time: the other cores are the application's.
+    hashing: tokio::sync::Mutex<()>,
+    remembered: Mutex<VecDeque<(blake3::Hash, Instant, KnownPerson)>>,
+    key: [u8; 32],
+}
+
+impl Default for PasswordChecks {
+    fn default() -> Self {
+        let (addresses, hashing, remembered) = Default::default();
+        Self { addresses, hashing, remembered, key: secrets::random() }
+    }
+}
+
+impl Failures {
+    fn pause(&self) -> Duration {
+        let doubled = |times: u32| PAUSE_MAX.min(Duration::from_secs(2u64.saturating_pow(times)));
+        self.count.checked_sub(FREE_FAILURES).map_or(Duration::ZERO, doubled)
+    }
+
+    /// A right password forgives nothing: whoever has one account could guess at another.
+    fn add(&mut self, now: Instant) {
+        let earlier = if now - self.last < FORGIVEN_AFTER { self.count } else { 0 };
+        *self = Self { count: earlier.saturating_add(1), last: now };
+    }
+}
+
+impl PasswordChecks {
+    fn line_up(&self, address: IpAddr) -> Option<AddressTurn> {
+        let mut all = held(&self.addresses);
+        if all.len() >= ADDRESSES_MAX && !all.contains_key(&address) {
+            let idle = all.iter().filter_map(|(at, turn)| Some((turn.try_lock().ok()?.last, *at)));
+            let (_, oldest) = idle.min()?;
+            all.remove(&oldest);
+        }
+        let fresh = || AddressTurn::new(Failures { count: 0, last: Instant::now() }.into());
+        let turn = all.entry(address).or_insert_with(fresh);
+        (Arc::strong_count(turn) <= WAITING_OF_ADDRESS_MAX).then(|| Arc::clone(turn))
+    }
+}
+
+pub(super) async fn check(
+    console: &Arc<Console>,
+    place: &ConnectionPlace,
+    name: &str,
+    password: &str,
+) -> Result<KnownPerson, AccessError> {
+    let address = place.address;
+    let turn = console.access.passwords.line_up(network(address));
+    let turn = turn.ok_or(AccessError::TooManyAttempts)?;
+    place.raise(ConnectionStanding::SigningIn);
+    let mut failures = turn.lock_owned().await;
+    sleep_until(failures.last + failures.pause()).await;
+    let (console, name, text) = (Arc::clone(console), accounts::normal(name), password.to_owned());
+    // A task of its own, so that hanging up neither frees the turn nor hides the failure.
+    let checked = tokio::spawn(async move {
+        identify(&console, &name, &text).await.inspect_err(|error| {
+            failures.add(Instant::now());
+            // An unknown name may be a password that was typed into the wrong field.
+            let known = accounts::named(&console.shared, &name).map(|_| format!(" as {name}"));
+            let what = format!("sign in{}", known.unwrap_or_default());
+            refusals::note(&console, "(unknown)", address, &what, error);
+        })
+    });
+    checked.await?
+}
+
+async fn identify(console: &Console, name: &str, text: &str) -> Result<KnownPerson, AccessError> {
+    let account = accounts::named(&console.shared, name).ok();
+    let hash = account.as_ref().map_or_else(PasswordHash::of_nobody, |one| one.password.clone());
+    let matches = {
+        let _turn = console.access.passwords.hashing.lock().await;
+        hash.matches(text).await
+    };
+    match account {
+        Some(account) if matches => Ok(account.person(name)),
+        _ => Err(AccessError::WrongPassword),
+    }
+}
+
+/// As [`check`], for programs, which send their password with every request. What is remembered
+/// holds for one address only: elsewhere a quick answer would confirm a guess without a pause.
+pub(super) async fn check_program(
+    console: &Arc<Console>,
+    place: &ConnectionPlace,
+    name: &str,
+    password: &str,
+) -> Result<KnownPerson, AccessError> {
+    let checks = &console.access.passwords;
+    let all = format!("{} {name}:{password}", place.address);
+    let key = blake3::keyed_hash(&checks.key, all.as_bytes());
+    let known = held(&checks.remembered).iter().find(|(known, ..)| *known == key).cloned();
+    if let Some((_, at, person)) = known
+        && at.elapsed() < REMEMBERED_FOR
+        && person.role(&console.shared).is_some()
+    {
+        return Ok(person);
+    }
+    let person = check(console, place, name, password).await?;
+    let mut remembered = held(&checks.remembered);
+    remembered.truncate(REMEMBERED_MAX - 1);
+    remembered.push_front((key, Instant::now(), person.clone()));
+    Ok(person)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_grows_to_a_bound_and_is_forgiven_in_time() {
+        let now = Instant::now();
+        let mut failures = Failures { count: 0, last: now };
+        let mut pause_after = |at| {
+            failures.add(at);
+            failures.pause().as_secs()
+        };
+        assert_eq!([now; 8].map(&mut pause_after), [0, 0, 1, 2, 4, 8, 10, 10]);
+        assert_eq!(pause_after(now + FORGIVEN_AFTER), 0);
+    }
+
+    #[test]
+    fn an_address_fills_only_its_own_queue() {
+        let checks = PasswordChecks::default();
+        let line: Vec<_> = (0..99).filter_map(|_| checks.line_up([192, 0, 2, 1].into())).collect();
+        assert_eq!(line.len(), WAITING_OF_ADDRESS_MAX);
+        assert!((0..2_000u32).all(|host| checks.line_up(host.to_be_bytes().into()).is_some()));
+        assert_eq!(held(&checks.addresses).len(), ADDRESSES_MAX);
+    }
+}

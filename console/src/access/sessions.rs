@@ -1,0 +1,278 @@
+//! Who is signed in at this node. Sessions are stored, so that they outlast the daemon; of a cookie
+//! only its hash is kept.
+//!
+//! A session *locks* when its person has done nothing for a while: pages go on, orders need the
+//! password. It *ends* when no page of it has been open for a longer while, or with its proof.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    path::Path,
+    sync::{Arc, LazyLock, Mutex},
+    time::Duration,
+};
+
+use axum::http::HeaderMap;
+use havre_runtime::cluster::ClusterMembership;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::{
+    AccessError,
+    accounts::KnownPerson,
+    held,
+    secrets::{self, ClusterSeal},
+};
+use crate::{
+    service::{Console, now_ms},
+    shared::SharedSettings,
+    visit::{AccountRole, Visit},
+    words::cookie,
+};
+
+const RECORD: &str = "sessions";
+const PURPOSE: &str = "havre console sessions 1";
+const TIMES_KEY: &str = "sessions";
+const SESSIONS_MAX: usize = 1_024;
+const SESSIONS_OF_ONE_MAX: usize = 64;
+/// Orders of a session that are remembered, to refuse their repetition.
+const ORDERS_MAX: usize = 1_024;
+const USED_TICKETS_MAX: usize = 1_024;
+const SAVE_PERIOD: Duration = Duration::from_secs(60);
+/// The longest that browsers keep a cookie; each page sets it anew.
+const COOKIE_SECONDS: u32 = 400 * 86_400;
+
+/// Tokens of an earlier run are void, because the orders of that run are forgotten.
+static TOKEN_KEY: LazyLock<[u8; 32]> = LazyLock::new(secrets::random);
+
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
+pub(super) struct SessionTimes {
+    /// Without activity, after which orders need the password.
+    pub(super) lock_seconds: u32,
+    /// Without an open page, after which a session ends.
+    pub(super) end_seconds: u32,
+}
+
+/// Its times are this node's wall clock, in milliseconds since 1970.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct BrowserSession {
+    pub(super) person: KnownPerson,
+    /// When the password was last given.
+    pub(super) proven_ms: u64,
+    /// When the person last did something.
+    pub(super) active_ms: u64,
+    /// When a page last asked.
+    pub(super) seen_ms: u64,
+}
+
+/// A session that has not ended.
+pub(super) struct FoundSession {
+    pub(super) id: String,
+    pub(super) session: BrowserSession,
+    pub(super) role: AccountRole,
+    pub(super) is_locked: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct SessionTable {
+    sessions: BTreeMap<String, BrowserSession>,
+    used_tickets: VecDeque<u64>,
+    #[serde(skip)]
+    orders: BTreeMap<String, VecDeque<u64>>,
+    #[serde(skip)]
+    has_changed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct OpenSessions {
+    table: Mutex<SessionTable>,
+    saving: tokio::sync::Mutex<()>,
+}
+
+impl SessionTimes {
+    pub(super) fn of(shared: &SharedSettings) -> Self {
+        // A wall display may be switched off over a long weekend.
+        shared.get(TIMES_KEY).unwrap_or(Self { lock_seconds: 900, end_seconds: 7 * 86_400 })
+    }
+
+    pub(super) async fn set(self, shared: &SharedSettings) -> Result<(), AccessError> {
+        // Open pages show themselves every two seconds.
+        if self.lock_seconds == 0 || self.end_seconds < 5 {
+            return Err(AccessError::BadTimes);
+        }
+        Ok(shared.set(TIMES_KEY, &self).await?)
+    }
+}
+
+impl BrowserSession {
+    pub(super) fn new(person: KnownPerson) -> Self {
+        let now = now_ms();
+        Self { person, proven_ms: now, active_ms: now, seen_ms: now }
+    }
+
+    /// `None` if it has ended.
+    pub(super) fn role(&self, shared: &SharedSettings, now: u64) -> Option<AccountRole> {
+        let unseen_seconds = now.saturating_sub(self.seen_ms) / 1_000;
+        let lasts = unseen_seconds < u64::from(SessionTimes::of(shared).end_seconds);
+        self.person.role(shared).filter(|_| lasts)
+    }
+}
+
+impl FoundSession {
+    pub(super) fn token(&self) -> String {
+        format!("{}.{}", self.id, blake3::keyed_hash(&TOKEN_KEY, self.id.as_bytes()))
+    }
+
+    /// Puts off the lock; it never opens it.
+    pub(super) fn note_activity(&self, console: &Console) {
+        let mut table = held(&console.access.sessions.table);
+        if let Some(session) = table.sessions.get_mut(&self.id).filter(|_| !self.is_locked) {
+            session.active_ms = now_ms();
+        }
+    }
+
+    pub(super) fn is_new_order(&self, console: &Console, once: &str) -> bool {
+        let mut table = held(&console.access.sessions.table);
+        is_first_use(table.orders.entry(self.id.clone()).or_default(), once, ORDERS_MAX)
+    }
+
+    /// The password was given again, which opens the lock.
+    pub(super) async fn renew(self, console: &Arc<Console>, person: KnownPerson) {
+        held(&console.access.sessions.table).sessions.insert(self.id, BrowserSession::new(person));
+        save(console).await;
+    }
+
+    pub(super) async fn end(self, console: &Arc<Console>) {
+        held(&console.access.sessions.table).sessions.remove(&self.id);
+        save(console).await;
+    }
+}
+
+impl SessionTable {
+    /// Returns the secret for the cookie.
+    fn add(&mut self, new: BrowserSession) -> String {
+        let is_same = |session: &BrowserSession| session.person.name == new.person.name;
+        let has_many = self.sessions.values().filter(|s| is_same(s)).count() >= SESSIONS_OF_ONE_MAX;
+        let is_full = self.sessions.len() >= SESSIONS_MAX;
+        let may_go =
+            self.sessions.iter().filter(|(_, s)| if has_many { is_same(s) } else { is_full });
+        if let Some(id) = may_go.min_by_key(|(_, s)| s.seen_ms).map(|(id, _)| id.clone()) {
+            self.sessions.remove(&id);
+        }
+        let secret = secrets::random_text();
+        self.sessions.insert(id_of(&secret), new);
+        secret
+    }
+}
+
+fn is_first_use(used: &mut VecDeque<u64>, text: &str, kept_max: usize) -> bool {
+    let hash = blake3::hash(text.as_bytes());
+    let hash = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("32 bytes"));
+    let is_first = !used.contains(&hash);
+    if is_first {
+        used.truncate(kept_max - 1);
+        used.push_front(hash);
+    }
+    is_first
+}
+
+pub(super) fn is_new_ticket(console: &Console, ticket: &str) -> bool {
+    is_first_use(&mut held(&console.access.sessions.table).used_tickets, ticket, USED_TICKETS_MAX)
+}
+
+fn id_of(secret: &str) -> String {
+    blake3::hash(secret.as_bytes()).to_hex()[..32].to_owned()
+}
+
+/// One for each node: behind NAT they share a host, and cookies ignore ports.
+fn cookie_name(own: &ClusterMembership) -> String {
+    format!("__Host-havre-{}", &id_of(&format!("{} {}", own.cluster().0, own.name()))[..8])
+}
+
+pub(super) fn secret_in<'a>(console: &Console, headers: &'a HeaderMap) -> Option<&'a str> {
+    cookie(headers, &cookie_name(&console.membership))
+}
+
+/// The value of `Set-Cookie`; an empty secret removes the cookie.
+pub(super) fn cookie_line(own: &ClusterMembership, secret: &str) -> String {
+    let (name, seconds) = (cookie_name(own), if secret.is_empty() { 0 } else { COOKIE_SECONDS });
+    format!("{name}={secret}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict")
+}
+
+pub(super) fn of_request(console: &Console, headers: &HeaderMap) -> Option<FoundSession> {
+    find(console, &id_of(secret_in(console, headers)?))
+}
+
+pub(super) fn of_visit(visit: &Visit) -> Option<FoundSession> {
+    find(&visit.console, visit.token.split_once('.')?.0)
+}
+
+fn find(console: &Console, id: &str) -> Option<FoundSession> {
+    let (table, now) = (&mut *held(&console.access.sessions.table), now_ms());
+    let session = table.sessions.get_mut(id)?;
+    let role = session.role(&console.shared, now)?;
+    (session.seen_ms, table.has_changed) = (now, true);
+    // A clock that was set back must not keep the buttons open.
+    let idle_seconds = now.abs_diff(session.active_ms) / 1_000;
+    let is_idle = idle_seconds >= u64::from(SessionTimes::of(&console.shared).lock_seconds);
+    let is_locked = is_idle && role > AccountRole::Monitor;
+    Some(FoundSession { id: id.to_owned(), session: session.clone(), role, is_locked })
+}
+
+/// Returns the value of `Set-Cookie`.
+pub(super) async fn open(console: &Arc<Console>, session: BrowserSession) -> String {
+    let secret = held(&console.access.sessions.table).add(session);
+    save(console).await;
+    cookie_line(&console.membership, &secret)
+}
+
+/// As [`open`], for a console that has not started yet.
+pub(super) async fn store_first(
+    state_dir: &Path,
+    own: &ClusterMembership,
+    person: KnownPerson,
+) -> Result<String, AccessError> {
+    let mut table = SessionTable::default();
+    let secret = table.add(BrowserSession::new(person));
+    secrets::store(state_dir, RECORD, &ClusterSeal::new(own, PURPOSE).close(&table)).await?;
+    Ok(cookie_line(own, &secret))
+}
+
+/// Reads the stored sessions, and stores their times now and then.
+pub(super) async fn start(console: &Arc<Console>) {
+    let sealed: String = secrets::load(console.state_dir(), RECORD).await.unwrap_or_default();
+    let stored = ClusterSeal::new(&console.membership, PURPOSE).open(&sealed);
+    *held(&console.access.sessions.table) = stored.unwrap_or_default();
+    let console = Arc::clone(console);
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(SAVE_PERIOD).await;
+            if held(&console.access.sessions.table).has_changed {
+                save(&console).await;
+            }
+        }
+    });
+}
+
+/// People must get in when the disk is full or hangs, so this neither fails nor waits long.
+async fn save(console: &Arc<Console>) {
+    const PATIENCE: Duration = Duration::from_secs(2);
+    let console = Arc::clone(console);
+    let saved = tokio::spawn(async move {
+        let state = &console.access.sessions;
+        held(&state.table).has_changed = true;
+        let Ok(_turn) = tokio::time::timeout(PATIENCE, state.saving.lock()).await else { return };
+        let sealed = {
+            let table = &mut *held(&state.table);
+            table.sessions.retain(|_, session| session.role(&console.shared, now_ms()).is_some());
+            table.orders.retain(|id, _| table.sessions.contains_key(id));
+            table.has_changed = false;
+            ClusterSeal::new(&console.membership, PURPOSE).close(&*table)
+        };
+        if let Err(error) = secrets::store(console.state_dir(), RECORD, &sealed).await {
+            held(&state.table).has_changed = true;
+            warn!(%error, "the console's sessions are not stored");
+        }
+    });
+    drop(tokio::time::timeout(PATIENCE, saved).await);
+}

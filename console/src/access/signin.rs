@@ -1,0 +1,166 @@
+//! Signing in, unlocking and signing out.
+
+use axum::{
+    Extension, Form,
+    extract::{DefaultBodyLimit, Query, State},
+    http::{HeaderMap, Uri, header::SET_COOKIE},
+    response::{IntoResponse, Redirect},
+    routing::{get, post},
+};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{
+    AccessError, accounts,
+    listener::places::ConnectionPlace,
+    passwords, refusals,
+    sessions::{self, BrowserSession},
+    words,
+};
+use crate::{
+    page::{
+        self,
+        answer::{FormAnswer, FormRefusal, FormResult},
+        parts::{Tone, note},
+    },
+    routes::RouteTable,
+    service::ConsoleState,
+    visit::{AccountRole, Visit},
+    words::Language,
+};
+
+pub(super) const OPEN_WHEN_LOCKED: [&str; 2] = ["/unlock", "/signout"];
+const BODY_BYTES_MAX: usize = 8 * 1024;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SignIn {
+    name: String,
+    password: String,
+    to: String,
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    table.open("/signin", get(show).post(sign_in).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)));
+    table.page(AccountRole::Monitor, "/unlock", post(unlock));
+    table.page(AccountRole::Monitor, "/signout", post(sign_out));
+}
+
+/// `to` if it is a path of this server; links must not lead people elsewhere by way of us.
+pub(super) fn own_path(to: &str) -> &str {
+    let is_plain = to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if is_plain && to.starts_with('/') && !to.starts_with("//") { to } else { "/" }
+}
+
+pub(super) fn path_of(uri: &Uri) -> &str {
+    own_path(uri.path_and_query().map_or("/", |path| path.as_str()))
+}
+
+pub(super) fn redirect(to: &str) -> Redirect {
+    let to = to.replace('%', "%25").replace('&', "%26").replace('+', "%2B");
+    Redirect::to(&format!("/signin?to={to}"))
+}
+
+async fn show(State(console): ConsoleState, l: Language, Query(asked): Query<SignIn>) -> Markup {
+    let title = words::sign_in_at(l, console.own_name());
+    let content = html! {
+        form.card.narrow method="post" action="/signin" {
+            h1 { (title) }
+            @if accounts::all(&console.shared).is_empty() {
+                (note(Tone::Warn, html! {
+                    (words::no_accounts(l)) " " code { "havre console add NAME --role admin" }
+                }))
+            }
+            input type="hidden" name="to" value=(own_path(&asked.to));
+            label {
+                (words::name(l))
+                input name="name" autocomplete="username" autocapitalize="none" required autofocus;
+            }
+            label {
+                (words::password(l))
+                input name="password" type="password" autocomplete="current-password" required;
+            }
+            div.acts { button.main { (words::sign_in(l)) } }
+            div.answer {}
+            p.help { (words::forgotten(l)) " " code { "havre console password NAME" } }
+        }
+    };
+    page::bare(l, &title, content)
+}
+
+async fn sign_in(
+    State(console): ConsoleState,
+    Extension(place): Extension<ConnectionPlace>,
+    headers: HeaderMap,
+    Form(form): Form<SignIn>,
+) -> Result<impl IntoResponse, FormRefusal> {
+    let person = passwords::check(&console, &place, &form.name, &form.password).await;
+    let person = person.map_err(|error| error.in_form(Language::of(&headers)))?;
+    if let Some(earlier) = sessions::of_request(&console, &headers) {
+        earlier.end(&console).await;
+    }
+    console.note(&refusals::caller(&person.name, place.address), "sign in", "done");
+    let cookie = sessions::open(&console, BrowserSession::new(person)).await;
+    Ok(([(SET_COOKIE, cookie)], FormAnswer::GoTo(own_path(&form.to).to_owned())))
+}
+
+async fn unlock(
+    visit: Visit,
+    Extension(place): Extension<ConnectionPlace>,
+    Form(form): Form<SignIn>,
+) -> FormResult {
+    let refused = |error: AccessError| error.in_form(visit.language);
+    let person = passwords::check(&visit.console, &place, &visit.name, &form.password).await;
+    let found = sessions::of_visit(&visit).ok_or(AccessError::NoSession).map_err(refused)?;
+    found.renew(&visit.console, person.map_err(refused)?).await;
+    Ok(FormAnswer::Show(html! {}))
+}
+
+async fn sign_out(visit: Visit) -> impl IntoResponse {
+    if let Some(found) = sessions::of_visit(&visit) {
+        found.end(&visit.console).await;
+    }
+    visit.console.note(&visit.caller(), "sign out", "done");
+    let cookie = sessions::cookie_line(&visit.console.membership, "");
+    ([(SET_COOKIE, cookie)], FormAnswer::GoTo("/signin".to_owned()))
+}
+
+/// Who is signed in, for the head of each page; `access.js` opens the dialog.
+pub(crate) fn frame(visit: &Visit) -> Markup {
+    let l = visit.language;
+    let is_locked = sessions::of_visit(visit).is_some_and(|found| found.is_locked);
+    html! {
+        span #person data-region { (visit.name) " (" (visit.role.word()) ")" }
+        button #locked .link type="button" hidden[!is_locked] { (words::buttons_locked(l)) }
+        form #signout method="post" action="/signout" { button.link { (words::sign_out(l)) } }
+        dialog #unlock aria-labelledby="unlock-title" {
+            form.stacked method="post" action="/unlock" {
+                h2 #unlock-title { (words::buttons_locked(l)) }
+                p { (words::been_away(l)) }
+                label {
+                    (words::password_of(l, &visit.name))
+                    input name="password" type="password" autocomplete="off" required;
+                }
+                div.acts {
+                    button.main { (words::unlock(l)) }
+                    button #stay-locked type="button" { (words::only_look(l)) }
+                    button form="signout" { (words::somebody_else(l)) }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sign_in_leads_to_no_other_site() {
+        assert_eq!(own_path("/history?search=a%20b"), "/history?search=a%20b");
+        for bad in ["", "//x.example", "/\\x.example", "/\t/x.example", "https://x", "javascript:1"]
+        {
+            assert_eq!(own_path(bad), "/", "{bad}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Going on at another node without a second password. While its node lives, a page is given
+//! tickets: its session, sealed with the cluster's key, for one node, once, and for five minutes.
+//!
+//! A ticket's times are those of the clock of the node that takes it. They include the last
+//! activity, so a locked session arrives locked.
+
+use axum::{
+    Extension, Form,
+    extract::{DefaultBodyLimit, State},
+    http::{HeaderMap, StatusCode, header::SET_COOKIE},
+    response::{AppendHeaders, IntoResponse, Response},
+    routing::post,
+};
+use maud::{Markup, html};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    guard::header,
+    hosts,
+    listener::BrowserConnection,
+    refusals,
+    secrets::ClusterSeal,
+    sessions::{self, BrowserSession},
+    signin, words,
+};
+use crate::{
+    page,
+    routes::RouteTable,
+    service::{ConsoleState, now_ms},
+    visit::Visit,
+    words::Language,
+};
+
+pub(super) const PATH: &str = "/continue";
+const PURPOSE: &str = "havre console tickets 1";
+const LIFE_MS: u64 = 300_000;
+/// Mostly what was being typed; `access.js` leaves out a draft that would not fit.
+const BODY_BYTES_MAX: usize = 256 * 1024;
+
+#[derive(Serialize, Deserialize)]
+struct Ticket {
+    node: String,
+    language: Language,
+    /// Last seen when the ticket was made.
+    session: BrowserSession,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Arrival {
+    ticket: String,
+    to: String,
+    draft: String,
+}
+
+impl Ticket {
+    fn new(node: &str, ahead_ms: i64, language: Language, mut session: BrowserSession) -> Self {
+        for time in [&mut session.proven_ms, &mut session.active_ms, &mut session.seen_ms] {
+            *time = time.saturating_add_signed(ahead_ms);
+        }
+        Self { node: node.to_owned(), language, session }
+    }
+
+    fn is_good_at(&self, node: &str, now_ms: u64) -> bool {
+        self.node == node && now_ms.abs_diff(self.session.seen_ms) < LIFE_MS
+    }
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    table.open(PATH, post(arrive).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)));
+}
+
+pub(super) fn issue(visit: &Visit, session: &BrowserSession, node: &str) -> String {
+    let picture = visit.console.picture();
+    let ahead_ms = picture.node(node).and_then(|node| node.answer.as_ref()?.clock_offset_ms);
+    let ticket = Ticket::new(node, ahead_ms.unwrap_or(0), visit.language, session.clone());
+    ClusterSeal::new(&visit.console.membership, PURPOSE).close(&ticket)
+}
+
+/// Without a good ticket the browser goes on all the same, and meets the sign-in.
+async fn arrive(
+    State(console): ConsoleState,
+    Extension(connection): Extension<BrowserConnection>,
+    headers: HeaderMap,
+    Form(Arrival { ticket: text, to, draft }): Form<Arrival>,
+) -> Response {
+    let (language, now) = (Language::of(&headers), now_ms());
+    if !header(&headers, "origin").is_some_and(|origin| hosts::is_console(&console, origin)) {
+        // Another site must not fill in our forms.
+        return (StatusCode::FORBIDDEN, onward(language, "/", "")).into_response();
+    }
+    let ticket = ClusterSeal::new(&console.membership, PURPOSE).open::<Ticket>(&text);
+    let ticket = ticket.filter(|ticket| {
+        ticket.is_good_at(console.own_name(), now)
+            && ticket.session.role(&console.shared, now).is_some()
+            && sessions::is_new_ticket(&console, &text)
+    });
+    let Some(Ticket { language, session, .. }) = ticket else {
+        return (StatusCode::UNAUTHORIZED, onward(language, &to, &draft)).into_response();
+    };
+    let caller = refusals::caller(&session.person.name, connection.address);
+    console.note(&caller, "sign in, coming from another server", "done");
+    let chosen = format!("havre-language={}; Path=/; Secure", language.code());
+    let cookies = [sessions::open(&console, session).await, chosen].map(|line| (SET_COOKIE, line));
+    (AppendHeaders(cookies), onward(language, &to, &draft)).into_response()
+}
+
+/// A page that opens `to` by itself. After a redirect, browsers would hold the cookie back.
+pub(super) fn onward(language: Language, to: &str, draft: &str) -> Markup {
+    let (title, to) = (words::go_on(language), signin::own_path(to));
+    let content = html! { h1 #carried data-to=(to) data-draft=(draft) { a href=(to) { (title) } } };
+    page::bare(language, &title, content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::accounts::{KnownPerson, PersonProof};
+
+    #[test]
+    fn a_ticket_lasts_five_minutes_at_one_node_whatever_its_clock_shows() {
+        let proof = PersonProof::Local { salt: String::new() };
+        let mut session = BrowserSession::new(KnownPerson { name: "anna".to_owned(), proof });
+        session.active_ms -= 7_000;
+        for ahead_ms in [-86_400_000, 0, 3_600_000] {
+            let there = session.seen_ms.saturating_add_signed(ahead_ms);
+            let ticket = Ticket::new("b", ahead_ms, Language::En, session.clone());
+            assert!(ticket.is_good_at("b", there + LIFE_MS - 1));
+            assert!(!ticket.is_good_at("b", there + LIFE_MS) && !ticket.is_good_at("a", there));
+            assert_eq!(there - ticket.session.active_ms, 7_000);
+        }
+    }
+}

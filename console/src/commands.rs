@@ -1,0 +1,26 @@
+//! The commands that the console adds to `havre`. They are clients of the daemon's interface.
+
+use std::{path::Path, process::ExitCode};
+
+use anyhow::Result;
+use clap::{ArgMatches, FromArgMatches, Subcommand};
+use havre_runtime::cli::FurtherCommands;
+
+pub const COMMANDS: FurtherCommands =
+    FurtherCommands { declare: ConsoleArguments::augment_subcommands, run };
+
+#[derive(Debug, Subcommand)]
+enum ConsoleArguments {
+    /// Accounts, addresses and certificates of the web console.
+    #[command(subcommand)]
+    Console(crate::access::command::AccessCommand),
+}
+
+fn run(state_dir: &Path, matches: &ArgMatches) -> Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        match ConsoleArguments::from_arg_matches(matches)? {
+            ConsoleArguments::Console(command) => command.run(state_dir).await,
+        }
+    })
+}

@@ -1,0 +1,125 @@
+//! One order for several nodes, in the safe [`sequence`], with one result for each.
+
+use axum::{
+    Extension, Json,
+    extract::{Path, Query, State},
+    http::StatusCode,
+    routing::post,
+};
+use futures_util::future::join_all;
+use havre_core::{effect::ModuleOrder, status::ModuleStatus};
+use havre_runtime::admin::{
+    api::{Caller, RefusedRequest},
+    order::order_named,
+    sequence,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    routes::{Operation, RouteTable},
+    service::{Console, ConsoleState},
+    visit::AccountRole,
+};
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct OrderOutcome {
+    pub(crate) node: String,
+    /// Why the node does not carry the order out; absent if it has accepted it.
+    pub(crate) error: Option<String>,
+}
+
+/// Returns when every node has accepted or refused; what the order begins may take longer.
+pub(crate) async fn give(
+    console: &Console,
+    caller: &Caller,
+    module: &str,
+    order: ModuleOrder,
+    nodes: &[String],
+) -> Vec<OrderOutcome> {
+    let (mut outcomes, mut places) = (Vec::new(), Vec::new());
+    let statuses = join_all(nodes.iter().map(|node| status(console, node, module))).await;
+    for (node, status) in nodes.iter().cloned().zip(statuses) {
+        match status {
+            Ok(status) => places.push((node, status)),
+            Err(error) => outcomes.push(OrderOutcome { node, error: Some(error) }),
+        }
+    }
+    let places = sequence::sorted(order, places, |(_, status)| status);
+    let (count, mut halt) = (places.len(), None);
+    for (at, (node, status)) in places.into_iter().enumerate() {
+        let client = console.client(&node).on_behalf(&caller.0);
+        let error = match &halt {
+            Some(why) => Some(format!("left as it is: {why}")),
+            None => client.give(module, order, None).await.err().map(|error| error.to_string()),
+        };
+        if error.is_none() && at + 1 < count && sequence::one_by_one(order, &status) {
+            halt = sequence::back(&client, &status).await.err().map(|why| format!("{node}: {why}"));
+        }
+        outcomes.push(OrderOutcome { node, error });
+    }
+    outcomes
+}
+
+/// Asked anew: the sequence depends on who is primary at this moment.
+async fn status(console: &Console, node: &str, module: &str) -> Result<ModuleStatus, String> {
+    let snapshot = console.client(node).status().await.map_err(|error| error.to_string())?;
+    let found = snapshot.node.modules.into_iter().find(|status| status.name == module);
+    found.ok_or_else(|| format!("module \"{module}\" is not configured there"))
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct ClusterOrderQuery {
+    /// This node only; `prim`, `second` and `drain` need it.
+    node: Option<String>,
+    /// `prim`, `second`: copy everything.
+    #[serde(default)]
+    full: bool,
+    /// `prim`: accept a half copy.
+    #[serde(default)]
+    force: bool,
+}
+
+pub(crate) fn routes(table: &mut RouteTable) {
+    let operation = Operation::post(
+        "/api/v1/cluster/modules/{name}/orders/{order}",
+        "Gives an order (start, stop, swap, restart ...) to the module's nodes in a safe sequence.",
+    );
+    let operation = operation.query::<ClusterOrderQuery>().answers::<Vec<OrderOutcome>>();
+    table.interface(operation.open_to(AccountRole::Control), post(ordered));
+}
+
+async fn ordered(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Path((name, word)): Path<(String, String)>,
+    Query(query): Query<ClusterOrderQuery>,
+) -> Result<Json<Vec<OrderOutcome>>, RefusedRequest> {
+    let unknown = |name: &str, what: &str| {
+        RefusedRequest(StatusCode::NOT_FOUND, format!("\"{name}\" is not {what}"))
+    };
+    let order = order_named(&word, query.full, query.force);
+    let order = order.ok_or_else(|| unknown(&word, "an order"))?;
+    let picture = console.picture();
+    let module = picture.module(&name).ok_or_else(|| unknown(&name, "a module"))?;
+    let nodes = match (query.node, order) {
+        (Some(node), _) if module.members.contains(&node) => vec![node],
+        (Some(node), _) => return Err(unknown(&node, "a node of this module")),
+        (
+            None,
+            ModuleOrder::Prim { .. } | ModuleOrder::Second { .. } | ModuleOrder::Drain { .. },
+        ) => {
+            let text = format!("{word} is for one node: name it with ?node=");
+            return Err(RefusedRequest(StatusCode::BAD_REQUEST, text));
+        }
+        (None, _) => module.members.clone(),
+    };
+    // A task of its own: a caller that goes away must not leave half of the nodes stopped.
+    let given = tokio::spawn(async move { give(&console, &caller, &name, order, &nodes).await });
+    let outcomes = given.await.expect("it is never aborted");
+    let refusal = |one: &OrderOutcome| Some(format!("{}: {}", one.node, one.error.as_ref()?));
+    match outcomes.iter().map(refusal).collect::<Option<Vec<_>>>() {
+        Some(of_all) => Err(RefusedRequest(StatusCode::CONFLICT, of_all.join("; "))),
+        None => Ok(Json(outcomes)),
+    }
+}

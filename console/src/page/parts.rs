@@ -1,0 +1,79 @@
+//! Parts of many pages. A state is always shown by shape, colour and words together.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use havre_core::verdict::Protection;
+use havre_runtime::events::time::stamp;
+use maud::{Markup, PreEscaped, Render, html};
+
+use super::words;
+use crate::words::Language;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tone {
+    Ok,
+    Warn,
+    Bad,
+    /// Not known, or not in use.
+    Off,
+}
+
+impl Tone {
+    pub(crate) const fn of(protection: Protection) -> Self {
+        match protection {
+            Protection::Protected => Self::Ok,
+            Protection::Unprotected => Self::Warn,
+            Protection::NotRunning | Protection::RunsTwice => Self::Bad,
+            Protection::Unknown => Self::Off,
+        }
+    }
+
+    pub(crate) const fn class(self) -> &'static str {
+        ["ok", "warn", "bad", "off"][self as usize]
+    }
+}
+
+/// What [`icon`] refers to; once in each page.
+pub(super) fn shapes() -> PreEscaped<&'static str> {
+    PreEscaped(include_str!("../../assets/shapes.svg"))
+}
+
+pub(crate) fn icon(tone: Tone) -> Markup {
+    let class = tone.class();
+    html! { svg class={ "icon t-" (class) } aria-hidden="true" { use href={ "#i-" (class) } {} } }
+}
+
+/// A line with its icon.
+pub(crate) fn fact(tone: Tone, text: impl Render) -> Markup {
+    html! { div.fact { (icon(tone)) span { (text) } } }
+}
+
+/// A message in a coloured box.
+pub(crate) fn note(tone: Tone, text: impl Render) -> Markup {
+    html! { div.note.(tone.class()) { (icon(tone)) div { (text) } } }
+}
+
+/// The large box with the `h1` of a page.
+pub(crate) fn banner(tone: Tone, headline: &str, text: impl Render) -> Markup {
+    html! { section.verdict.(tone.class()) { (icon(tone)) div { h1 { (headline) } p { (text) } } } }
+}
+
+/// The command that does what a button does.
+pub(crate) fn command(language: Language, line: &str) -> Markup {
+    html! { p.help { (words::same_command(language)) " " code { (line) } } }
+}
+
+/// A moment, given in milliseconds since 1970, in the reader's time zone: `3 Dec, 02:14:07`.
+pub(crate) fn moment(ms: u64) -> Markup {
+    time(ms, "moment")
+}
+
+/// As [`moment`], for steps close to each other: `02:14:07.2`.
+pub(crate) fn clock(ms: u64) -> Markup {
+    time(ms, "clock")
+}
+
+fn time(ms: u64, form: &str) -> Markup {
+    let utc = stamp(UNIX_EPOCH + Duration::from_millis(ms));
+    html! { time data-ms=(ms) data-form=(form) { (utc[..19]) " UTC" } }
+}

@@ -1,0 +1,98 @@
+//! The picture: what every node says, how old that is, and the verdict of each module. Pages,
+//! interface, metrics and alarms all read this one value; [`watcher`] keeps it current.
+
+pub(crate) mod sentences;
+pub(crate) mod watcher;
+
+use std::{sync::Arc, time::Instant};
+
+use havre_core::{
+    status::ModuleStatus,
+    verdict::{Protection, Verdict},
+};
+use havre_runtime::{
+    admin::{NodeDescription, NodeSnapshot},
+    modules::InstalledModule,
+};
+
+/// The cluster as this node knows it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ClusterPicture {
+    /// Grows when something changes that a page shows; not with ages and renewed leases.
+    pub(crate) revision: u64,
+    /// In the order of `cluster.xml`.
+    pub(crate) nodes: Vec<NodePicture>,
+    /// The modules of all nodes, worst verdict first.
+    pub(crate) modules: Vec<ModulePicture>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct NodePicture {
+    pub(crate) name: String,
+    /// What it said last, even if it has been silent since.
+    pub(crate) answer: Option<NodeAnswer>,
+    /// Why it does not answer now; `None`: it does.
+    pub(crate) silence: Option<String>,
+    /// Grows when it says something new, or falls silent.
+    pub(crate) edition: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct NodeAnswer {
+    pub(crate) snapshot: Arc<NodeSnapshot>,
+    pub(crate) about: NodeDescription,
+    /// When the node last confirmed the snapshot.
+    pub(crate) confirmed: Instant,
+    /// The snapshot's `now` on this node's wall clock, in milliseconds since 1970.
+    pub(crate) taken_ms: u64,
+    /// How far its wall clock is ahead of this node's; `None`: its release does not tell.
+    pub(crate) clock_offset_ms: Option<i64>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct ModulePicture {
+    pub(crate) name: String,
+    /// Names of its nodes.
+    pub(crate) members: Vec<String>,
+    pub(crate) verdict: Verdict,
+    /// Since when it has this protection, in milliseconds since 1970.
+    pub(crate) since_ms: u64,
+    /// Its active configuration, if this node has one.
+    pub(crate) installed: Option<Arc<InstalledModule>>,
+}
+
+impl ClusterPicture {
+    pub(crate) fn node(&self, name: &str) -> Option<&NodePicture> {
+        self.nodes.iter().find(|node| node.name == name)
+    }
+
+    pub(crate) fn module(&self, name: &str) -> Option<&ModulePicture> {
+        self.modules.iter().find(|module| module.name == name)
+    }
+
+    /// What a node says of a module now; `None` if it is silent.
+    pub(crate) fn status(&self, node: &str, module: &str) -> Option<&ModuleStatus> {
+        let modules = &self.node(node)?.current()?.snapshot.node.modules;
+        modules.iter().find(|status| status.name == module)
+    }
+
+    /// The worst of all modules; `None` if there is none.
+    pub(crate) fn protection(&self) -> Option<Protection> {
+        self.modules.first().map(|module| module.verdict.protection)
+    }
+}
+
+impl NodePicture {
+    /// Its answer, unless it has been silent since.
+    pub(crate) fn current(&self) -> Option<&NodeAnswer> {
+        self.answer.as_ref().filter(|_| self.silence.is_none())
+    }
+}
+
+impl NodeAnswer {
+    /// A past moment of that node on this node's wall clock, in milliseconds since 1970.
+    pub(crate) fn wall_ms(&self, moment: havre_core::time::Instant) -> u64 {
+        let ago = self.snapshot.now.since(moment).as_millis();
+        self.taken_ms.saturating_sub(u64::try_from(ago).unwrap_or(u64::MAX))
+    }
+}

@@ -1,0 +1,128 @@
+//! Headlines of verdicts, and advice.
+
+use crate::words::words;
+
+words! {
+    protected() "Protected" "Protégée" "Geschützt" "Protegida";
+    unprotected() "Not protected" "Non protégée" "Nicht geschützt" "Sin protección";
+    not_running() "Not running" "Hors service" "Läuft nicht" "Fuera de servicio";
+    unknown() "Not known" "État inconnu" "Nicht bekannt" "Estado desconocido";
+    runs_twice() "Runs twice" "Tourne en double" "Läuft doppelt" "Ejecución doble";
+    is_protected()
+        "Your application is protected"
+        "Votre application est protégée"
+        "Ihre Anwendung ist geschützt"
+        "Su aplicación está protegida";
+    is_unprotected()
+        "Running, but not protected"
+        "En service, mais sans protection"
+        "Läuft, ist aber nicht geschützt"
+        "En servicio, pero sin protección";
+    unprotected_for(time)
+        "Running, but not protected for about {time} more"
+        "En service, mais sans protection pendant encore environ {time}"
+        "Läuft, ist aber noch etwa {time} nicht geschützt"
+        "En servicio, pero sin protección durante aproximadamente {time} más";
+    one_server()
+        "Running on one server only"
+        "En service sur un seul serveur"
+        "Läuft nur auf einem Server"
+        "En servicio en un solo servidor";
+    is_not_running()
+        "The application is not running"
+        "L’application est hors service"
+        "Die Anwendung läuft nicht"
+        "La aplicación está fuera de servicio";
+    is_stopped()
+        "The application is stopped"
+        "L’application est arrêtée"
+        "Die Anwendung ist gestoppt"
+        "La aplicación está detenida";
+    not_started_yet()
+        "The application has not been started yet"
+        "L’application n’a pas encore été démarrée"
+        "Die Anwendung wurde noch nicht gestartet"
+        "La aplicación aún no se ha iniciado";
+    is_unknown()
+        "It is not known whether the application runs"
+        "On ne sait pas si l’application fonctionne"
+        "Es ist nicht bekannt, ob die Anwendung läuft"
+        "No se sabe si la aplicación funciona";
+    disagree()
+        "The servers disagree"
+        "Les serveurs se contredisent"
+        "Die Server widersprechen sich"
+        "Los servidores se contradicen";
+    must_choose()
+        "You must choose which data are right"
+        "Vous devez choisir les bonnes données"
+        "Sie müssen wählen, welche Daten richtig sind"
+        "Debe elegir qué datos son los correctos";
+    act_now()
+        "Act now: the application runs on both servers"
+        "Agissez maintenant : l’application tourne sur les deux serveurs"
+        "Jetzt handeln: Die Anwendung läuft auf beiden Servern"
+        "Actúe ya: la aplicación se ejecuta en ambos servidores";
+    if_it_fails(node)
+        "If {node} fails now, the application stops."
+        "Si {node} tombe en panne maintenant, l’application s’arrête."
+        "Fällt {node} jetzt aus, steht die Anwendung still."
+        "Si {node} falla ahora, la aplicación se detiene.";
+    last_resort()
+        "If that is not possible, you can choose to go on with the data that are left; changes may \
+         be lost."
+        "Si c’est impossible, vous pouvez choisir de continuer avec les données restantes ; des \
+         modifications peuvent être perdues."
+        "Ist das nicht möglich, können Sie mit den verbliebenen Daten weiterarbeiten; dabei können \
+         Änderungen verloren gehen."
+        "Si no es posible, puede optar por seguir con los datos que quedan; pueden perderse \
+         cambios.";
+    member_missing(node)
+        "{node} cannot be counted on; the other servers carry the load."
+        "On ne peut pas compter sur {node} ; les autres serveurs portent la charge."
+        "Auf {node} ist kein Verlass; die anderen Server tragen die Last."
+        "No se puede contar con {node}; los demás servidores asumen la carga.";
+    unasked(node)
+        "{node} answers no questions; only its heartbeats speak for it. Check that the port \
+         between the servers is open (TCP 9453 by default)."
+        "{node} ne répond pas aux requêtes ; seuls ses signaux de vie sont connus. Vérifiez que le \
+         port entre les serveurs est ouvert (TCP 9453 par défaut)."
+        "{node} beantwortet keine Anfragen; nur seine Lebenszeichen sind bekannt. Prüfen Sie, ob \
+         der Port zwischen den Servern offen ist (Standard: TCP 9453)."
+        "{node} no responde a las consultas; solo se conocen sus señales de vida. Compruebe que el \
+         puerto entre los servidores esté abierto (TCP 9453 por defecto).";
+    resource_down(resource, node)
+        "The check {resource} fails on {node}."
+        "Le contrôle {resource} échoue sur {node}."
+        "Die Prüfung {resource} schlägt auf {node} fehl."
+        "La comprobación {resource} falla en {node}.";
+    network_down(network)
+        "No heartbeats arrive on the network {network}. Check its cables and switch."
+        "Aucun signal de vie n’arrive par le réseau {network}. Vérifiez ses câbles et son \
+         commutateur."
+        "Über das Netz {network} kommen keine Lebenszeichen. Prüfen Sie Kabel und Switch."
+        "No llegan señales de vida por la red {network}. Revise sus cables y su conmutador.";
+    checks_off(node)
+        "Checks are switched off on {node}: a failure of the application may go unnoticed there."
+        "Des contrôles sont désactivés sur {node} : une panne de l’application peut y passer \
+         inaperçue."
+        "Auf {node} sind Prüfungen abgeschaltet: Ein Ausfall der Anwendung kann dort unbemerkt \
+         bleiben."
+        "Hay comprobaciones desactivadas en {node}: un fallo de la aplicación puede pasar \
+         inadvertido.";
+    kept_aside(node, place)
+        "Files that differed are kept on {node} in {place}. Delete them when nobody needs them."
+        "Les fichiers qui différaient sont conservés sur {node} dans {place}. Supprimez-les quand \
+         personne n’en a plus besoin."
+        "Abweichende Dateien liegen auf {node} in {place}. Löschen Sie sie, wenn niemand sie mehr \
+         braucht."
+        "Los archivos que diferían se conservan en {node}, en {place}. Bórrelos cuando nadie los \
+         necesite.";
+    no_witness()
+        "There is no witness: a cut cable can make both servers run the application."
+        "Il n’y a pas de témoin : un câble coupé peut faire tourner l’application sur les deux \
+         serveurs."
+        "Es gibt keinen Zeugen: Bei einem getrennten Kabel kann die Anwendung auf beiden Servern \
+         laufen."
+        "No hay testigo: un cable cortado puede hacer que ambos servidores ejecuten la aplicación.";
+}

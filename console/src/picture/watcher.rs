@@ -1,0 +1,116 @@
+//! Keeps the picture current. One task listens to the own agent, one to each other node, one reads
+//! the active configurations; so whatever hangs makes only its own part of the picture silent.
+//!
+//! Those who wait on `console.pictures` are woken when the revision grows, not when ages change.
+
+mod interface;
+mod peer;
+mod revision;
+
+use std::{
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use havre_runtime::{
+    admin::{NodeDescription, NodeSnapshot},
+    modules::ModuleFolders,
+};
+use tokio::{
+    sync::{Notify, mpsc},
+    time::{sleep, timeout},
+};
+use tracing::debug;
+
+pub(crate) use self::interface::routes;
+use self::revision::{PictureDraft, PictureNews};
+use super::NodeAnswer;
+use crate::service::{Console, now_ms};
+
+/// Some changes come without an event, as the progress of a resynchronisation.
+const LOOK_PERIOD: Duration = Duration::from_millis(500);
+/// A takeover is many events in a row: the agent is not asked after each.
+const LOOK_GAP: Duration = Duration::from_millis(40);
+/// An agent that takes longer counts as silent.
+const AGENT_PATIENCE: Duration = Duration::from_secs(3);
+/// Least and longest time between two readings of the active configurations.
+const READ_GAP: Duration = Duration::from_millis(500);
+const READ_PERIOD: Duration = Duration::from_secs(60);
+/// News that wait to be drawn; a further sender waits.
+const NEWS_MAX: usize = 64;
+
+type NewsSender = mpsc::Sender<PictureNews>;
+
+pub(crate) async fn keep(console: Arc<Console>) {
+    let (sender, mut news) = mpsc::channel(NEWS_MAX);
+    let reread = Arc::new(Notify::new());
+    tokio::spawn(follow_agent(Arc::clone(&console), sender.clone(), Arc::clone(&reread)));
+    tokio::spawn(follow_folders(Arc::clone(&console), sender.clone(), reread));
+    for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
+        tokio::spawn(peer::follow(Arc::clone(&console), node.clone(), sender.clone()));
+    }
+    let mut draft = PictureDraft::new(console.nodes(), now_ms());
+    let mut batch = Vec::new();
+    while news.recv_many(&mut batch, NEWS_MAX).await > 0 {
+        let picture = Arc::new(draft.draw(batch.drain(..), Instant::now(), now_ms()));
+        console
+            .pictures
+            .send_if_modified(|shown| std::mem::replace(shown, picture).revision != shown.revision);
+    }
+}
+
+/// Ends with `None` when nobody takes its news any more.
+async fn follow_agent(console: Arc<Console>, news: NewsSender, reread: Arc<Notify>) -> Option<()> {
+    let tell = |heard| news.send(PictureNews::Node(console.own_name().to_owned(), heard));
+    let about = NodeDescription::own();
+    let mut events = console.api.inbox.clone();
+    let mut signatures = Vec::new();
+    loop {
+        let (confirmed, now, taken_ms) = (Instant::now(), (console.api.clock)(), now_ms());
+        let mut asked = pin!(console.api.inbox.status());
+        let status = match timeout(AGENT_PATIENCE, &mut asked).await {
+            Ok(Ok(status)) => status,
+            Ok(Err(gone)) => return tell(Err(gone.to_string())).await.ok(),
+            Err(_) => {
+                tell(Err("its daemon hangs: see `journalctl -u havre`".to_owned())).await.ok()?;
+                // Further questions would pile up in its inbox.
+                drop(asked.await);
+                continue;
+            }
+        };
+        let present: Vec<_> = status.modules.iter().map(|m| (m.module, m.signature)).collect();
+        if std::mem::replace(&mut signatures, present) != signatures {
+            reread.notify_one();
+        }
+        let (snapshot, about) = (Arc::new(NodeSnapshot::of(now, status)), about.clone());
+        let answer = NodeAnswer { snapshot, about, confirmed, taken_ms, clock_offset_ms: Some(0) };
+        tell(Ok(answer)).await.ok()?;
+        if timeout(LOOK_PERIOD, events.news()).await.is_ok() {
+            // Settings that change while a module runs show as an event only.
+            reread.notify_one();
+            sleep(LOOK_GAP).await;
+        }
+    }
+}
+
+async fn follow_folders(
+    console: Arc<Console>,
+    news: NewsSender,
+    reread: Arc<Notify>,
+) -> Option<()> {
+    loop {
+        let own = Arc::clone(&console);
+        let read = move || ModuleFolders::of(own.state_dir()).active(own.membership.config());
+        match tokio::task::spawn_blocking(read).await.ok()? {
+            Ok(modules) => {
+                let modules = modules.into_values().map(Arc::new).collect();
+                news.send(PictureNews::Installed(modules)).await.ok()?;
+            }
+            // The daemon goes on with what it read last, and so does the picture.
+            Err(error) => debug!(%error, "the active configurations cannot be read"),
+        }
+        sleep(READ_GAP).await;
+        let _ = timeout(READ_PERIOD, reread.notified()).await;
+    }
+}

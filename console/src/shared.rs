@@ -1,0 +1,183 @@
+//! Settings that every node keeps: accounts, alarms, the console's authority. They can be read and
+//! changed on a node that is alone; of two changes of one key the later wins. [`exchange`] brings
+//! them to the other nodes.
+//!
+//! They hold secrets, and are one record of mode 0600 in `STATE/console`, named after the cluster:
+//! a machine that joins another cluster takes no account along.
+
+pub(crate) mod exchange;
+
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use havre_runtime::{
+    cluster::ClusterMembership,
+    store::{Store, StoreError},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use thiserror::Error;
+use tokio::sync::watch;
+
+use crate::service::now_ms;
+
+/// Size of all settings together from which on no further change is taken.
+const BYTES_MAX: usize = 512 * 1024;
+
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+struct SharedEntry {
+    /// The wall clock at the change, and above the version that it replaced whatever that shows.
+    version: u64,
+    /// Where it was changed; decides between equal versions.
+    node: String,
+    /// Null: removed. The entry stays, or a node that was away would bring the value back.
+    value: Value,
+}
+
+type SharedEntries = BTreeMap<String, SharedEntry>;
+
+/// Nothing was changed.
+#[derive(Debug, Error)]
+pub(crate) enum SharedError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the console's settings are damaged ({0}): remove `console` in the state directory")]
+    Damaged(#[from] serde_json::Error),
+    #[error("the console's settings would exceed {BYTES_MAX} bytes: remove accounts or alarms")]
+    Full,
+    #[error("the daemon is stopping")]
+    Stopping(#[from] tokio::task::JoinError),
+}
+
+#[derive(Clone)]
+pub(crate) struct SharedSettings {
+    node: String,
+    record: String,
+    store: Arc<Mutex<Store>>,
+    /// What is durable.
+    entries: watch::Sender<SharedEntries>,
+    /// Counts the changes.
+    changes: watch::Sender<u64>,
+}
+
+impl SharedSettings {
+    pub(crate) fn open(state_dir: &Path, own: &ClusterMembership) -> Result<Self, SharedError> {
+        Self::open_as(state_dir, own.cluster().0, own.name())
+    }
+
+    pub(crate) fn open_as(state_dir: &Path, cluster: u64, node: &str) -> Result<Self, SharedError> {
+        let store = Store::open(state_dir.join("console"))?;
+        let record = format!("shared-{cluster:016x}");
+        let entries = store.read(&record)?.map(|bytes| serde_json::from_slice(&bytes));
+        let entries = watch::Sender::new(entries.transpose()?.unwrap_or_default());
+        let (store, changes) = (Arc::new(Mutex::new(store)), watch::Sender::default());
+        Ok(Self { node: node.to_owned(), record, store, entries, changes })
+    }
+
+    pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+        Option::deserialize(&self.entries.borrow().get(key)?.value).ok()?
+    }
+
+    /// The values whose keys begin with `prefix`, by the rest of their keys.
+    pub(crate) fn under<T: DeserializeOwned>(&self, prefix: &str) -> BTreeMap<String, T> {
+        let read = |(key, entry): (&String, &SharedEntry)| {
+            Some((key.strip_prefix(prefix)?.to_owned(), Option::deserialize(&entry.value).ok()??))
+        };
+        self.entries.borrow().iter().filter_map(read).collect()
+    }
+
+    /// Differs after each change of the key. A form carries it, to notice somebody else's change.
+    pub(crate) fn version(&self, key: &str) -> u64 {
+        self.entries.borrow().get(key).map_or(0, |entry| entry.version)
+    }
+
+    /// Wakes after each change, made here or elsewhere.
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    /// Returns when the value is durable on this node.
+    pub(crate) async fn set(&self, key: &str, value: &impl Serialize) -> Result<(), SharedError> {
+        let (key, node, value) = (key.to_owned(), self.node.clone(), serde_json::to_value(value)?);
+        self.change(move |entries| {
+            let after = entries.get(&key).map_or(0, |entry| entry.version.saturating_add(1));
+            let grows = !value.is_null();
+            entries.insert(key, SharedEntry { version: now_ms().max(after), node, value });
+            let is_full = grows && serde_json::to_vec(entries)?.len() > BYTES_MAX;
+            if is_full { Err(SharedError::Full) } else { Ok(()) }
+        })
+        .await
+    }
+
+    pub(crate) async fn remove(&self, key: &str) -> Result<(), SharedError> {
+        self.set(key, &Value::Null).await
+    }
+
+    /// Takes what is newer on another node.
+    async fn merge(&self, theirs: SharedEntries) -> Result<(), SharedError> {
+        self.change(move |entries| {
+            for (key, new) in theirs {
+                let older = |own: &SharedEntry| (own.version, &own.node) < (new.version, &new.node);
+                if entries.get(&key).is_none_or(older) {
+                    entries.insert(key, new);
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    fn all(&self) -> SharedEntries {
+        self.entries.borrow().clone()
+    }
+
+    /// Runs to its end even if the caller goes away, so that disk and memory agree.
+    async fn change(
+        &self,
+        edit: impl FnOnce(&mut SharedEntries) -> Result<(), SharedError> + Send + 'static,
+    ) -> Result<(), SharedError> {
+        let this = self.clone();
+        tokio::task::spawn_blocking(move || {
+            let store = this.store.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut entries = this.all();
+            edit(&mut entries)?;
+            if entries != *this.entries.borrow() {
+                store.write(&this.record, &serde_json::to_vec(&entries)?)?;
+                this.entries.send_replace(entries);
+                this.changes.send_modify(|count| *count += 1);
+            }
+            Ok(())
+        })
+        .await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn nodes_that_were_apart_end_alike_and_what_was_removed_stays_removed() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let open = |at: usize, cluster| {
+            SharedSettings::open_as(dirs[at].path(), cluster, ["a", "b"][at]).expect("opens")
+        };
+        let (a, b) = (open(0, 1), open(1, 1));
+        a.set("people/paul", &1).await.expect("sets");
+        b.merge(a.all()).await.expect("merges");
+        b.remove("people/paul").await.expect("removes");
+        a.set("people/anna", &2).await.expect("sets");
+        b.merge(a.all()).await.expect("merges");
+        a.merge(b.all()).await.expect("merges");
+        for at in [0, 1] {
+            assert_eq!(open(at, 1).under::<u8>("people/"), [("anna".to_owned(), 2)].into());
+        }
+        assert_eq!(open(0, 2).get::<u8>("people/anna"), None, "another cluster");
+        assert!(matches!(a.set("large", &"x".repeat(BYTES_MAX)).await, Err(SharedError::Full)));
+        assert_eq!(a.version("large"), 0);
+    }
+}

@@ -1,0 +1,68 @@
+//! Who asks for a page. [`crate::access`] finds that out and adds it to the request.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::{
+    extract::FromRequestParts,
+    http::{StatusCode, request::Parts},
+};
+use havre_runtime::admin::api::Caller;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{service::Console, words::Language};
+
+/// What a person may do; each role includes those before it.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    clap::ValueEnum,
+)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum AccountRole {
+    /// Look.
+    Monitor,
+    /// Start, stop, move.
+    Control,
+    /// Change settings and scripts, which run as root.
+    Admin,
+}
+
+/// A request of a person who is signed in.
+#[derive(Clone)]
+pub(crate) struct Visit {
+    pub(crate) console: Arc<Console>,
+    pub(crate) language: Language,
+    pub(crate) name: String,
+    pub(crate) role: AccountRole,
+    pub(crate) address: IpAddr,
+    /// The session's secret that every order must carry; other sites cannot read it.
+    pub(crate) token: String,
+}
+
+impl Visit {
+    /// The person, as the command log names them.
+    pub(crate) fn caller(&self) -> Caller {
+        Caller(format!("{}, from {}", self.name, self.address.to_canonical()))
+    }
+
+    pub(crate) fn may(&self, role: AccountRole) -> bool {
+        self.role >= role
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Visit {
+    type Rejection = StatusCode;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, StatusCode> {
+        parts.extensions.get().cloned().ok_or(StatusCode::UNAUTHORIZED)
+    }
+}

@@ -1,0 +1,215 @@
+//! One page of the browser, used as a person does. Elements are named by a CSS selector, or by
+//! `text=WORDS` for a button, link, label or summary; every step waits for its element.
+
+use std::{fs, path::Path};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use serde_json::{Value, json};
+
+use super::{Browser, comes_true};
+
+/// Where `npm install --global --prefix /usr/local axe-core` puts the checks of accessibility.
+const AXE: &str = "/usr/local/lib/node_modules/axe-core/axe.min.js";
+const DESK_WIDTH: u32 = 1100;
+const PHONE_WIDTH: u32 = 390;
+/// Largest page, in bytes; styles and script have as much again.
+const PAGE_BYTES_MAX: u64 = 40_000;
+
+pub(crate) struct Tab {
+    browser: Browser,
+    context: Value,
+    session: String,
+}
+
+/// An expression for the first such element that can be seen and used.
+fn element(selector: &str) -> String {
+    let (css, words) = match selector.strip_prefix("text=") {
+        Some(words) => ("button, a, label, summary", words),
+        None => (selector, ""),
+    };
+    format!(
+        "(document.readyState == 'complete' && [...document.querySelectorAll({})].find(e => \
+         e.checkVisibility() && !e.disabled && !e.closest('[inert], [aria-busy]') && \
+         e.textContent.includes({})))",
+        json!(css),
+        json!(words)
+    )
+}
+
+impl Tab {
+    #[track_caller]
+    pub(super) fn open(browser: &Browser, context: &Value, url: &str) -> Self {
+        let blank = json!({ "url": "about:blank", "browserContextId": context });
+        let made = browser.call(None, "Target.createTarget", blank).expect("a tab");
+        let target = json!({ "targetId": made["targetId"], "flatten": true });
+        let attached = browser.call(None, "Target.attachToTarget", target).expect("a session");
+        let session = attached["sessionId"].as_str().expect("its name").to_owned();
+        let tab = Self { browser: browser.clone(), context: context.clone(), session };
+        tab.call("Runtime.enable", json!({}));
+        tab.call("Log.enable", json!({}));
+        tab.resize(DESK_WIDTH);
+        tab.go(url);
+        tab
+    }
+
+    /// A further tab of this window, which hides this one.
+    #[track_caller]
+    pub(crate) fn beside(&self, url: &str) -> Self {
+        Self::open(&self.browser, &self.context, url)
+    }
+
+    /// Any method of the DevTools protocol.
+    #[track_caller]
+    pub(crate) fn call(&self, method: &str, with: Value) -> Value {
+        self.browser.call(Some(&self.session), method, with).expect(method)
+    }
+
+    /// Loads an address, again and again while its server does not answer.
+    #[track_caller]
+    pub(crate) fn go(&self, url: &str) {
+        let mut error = Value::Null;
+        let loaded = comes_true(|| {
+            error = self.call("Page.navigate", json!({ "url": url }))["errorText"].take();
+            error.is_null()
+        });
+        assert!(loaded, "{url}: {error}");
+        self.wait_until("document.readyState == 'complete'");
+    }
+
+    fn try_eval(&self, script: &str) -> Result<Value, Value> {
+        let with = json!({ "expression": script, "awaitPromise": true, "returnByValue": true });
+        let mut done = self.browser.call(Some(&self.session), "Runtime.evaluate", with)?;
+        match done.get("exceptionDetails") {
+            Some(thrown) => Err(thrown.clone()),
+            None => Ok(done["result"]["value"].take()),
+        }
+    }
+
+    /// The value of a script, or of its promise.
+    #[track_caller]
+    pub(crate) fn eval(&self, script: &str) -> Value {
+        self.try_eval(script).expect("the script runs")
+    }
+
+    /// All text that can be seen.
+    pub(crate) fn text(&self) -> String {
+        let text = self.try_eval("document.body.innerText").unwrap_or_default();
+        text.as_str().unwrap_or_default().to_owned()
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_until(&self, script: &str) {
+        let came = comes_true(|| self.try_eval(&format!("!!({script})")) == Ok(true.into()));
+        assert!(came, "never true: {script}\n{:?}\n{}", self.browser.faults(), self.text());
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_for(&self, selector: &str) {
+        self.wait_until(&element(selector));
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_for_text(&self, words: &str) {
+        self.wait_until(&format!("document.body.innerText.includes({})", json!(words)));
+    }
+
+    /// `protection` is one of `Protection::word`.
+    #[track_caller]
+    pub(crate) fn wait_for_verdict(&self, protection: &str) {
+        self.wait_for(&format!("body:not(.lost) #verdict[data-protection={protection}]"));
+    }
+
+    #[track_caller]
+    pub(crate) fn click(&self, selector: &str) {
+        self.wait_until(&format!("(e => e && (e.focus(), e.click(), 1))({})", element(selector)));
+    }
+
+    /// Replaces what a field holds, or chooses the option with that value.
+    #[track_caller]
+    pub(crate) fn fill(&self, selector: &str, text: &str) {
+        self.wait_until(&format!(
+            "(e => e && (e.focus(), e.value = {}, ['input', 'change'].map(kind => \
+             e.dispatchEvent(new Event(kind, {{ bubbles: true }})))))({})",
+            json!(text),
+            element(selector)
+        ));
+    }
+
+    /// Presses `Enter` or `Tab`.
+    pub(crate) fn press(&self, key: &str) {
+        let (code, text) = if key == "Enter" { (13, "\r") } else { (9, "") };
+        for kind in ["keyDown", "keyUp"] {
+            let event =
+                json!({ "type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text });
+            self.call("Input.dispatchKeyEvent", event);
+        }
+    }
+
+    /// Fills in the sign-in that is shown, and waits for the page behind it.
+    #[track_caller]
+    pub(crate) fn sign_in(&self, name: &str, password: &str) {
+        self.fill("[name=name]", name);
+        self.fill("[name=password]", password);
+        self.press("Enter");
+        self.wait_for("#age");
+    }
+
+    /// Promises 2, 3, 23 and 24 for the page as it is now. Saves its pictures, light at a desk and
+    /// dark on a phone, into the folder that `HAVRE_PICTURES` names.
+    #[track_caller]
+    pub(crate) fn inspect(&self, name: &str) {
+        self.wait_until("document.readyState == 'complete'");
+        for (width, dark, ending) in [(PHONE_WIDTH, true, "-phone"), (DESK_WIDTH, false, "")] {
+            self.resize(width);
+            self.eval(&format!("document.documentElement.classList.toggle('dark', {dark})"));
+            self.picture(&format!("{name}{ending}"));
+            let needed = self.eval("document.documentElement.scrollWidth");
+            assert_eq!(needed, width, "{name} scrolls sideways");
+            assert_eq!(self.barriers(), json!([]), "{name}{ending}");
+        }
+        let missed = "performance.getEntriesByType('resource').filter(e => \
+            !e.name.startsWith(origin) || ['link', 'script', 'img'].includes(e.initiatorType) && \
+            e.responseStatus != 200).map(e => e.name)";
+        assert_eq!(self.eval(missed), json!([]), "{name}");
+        let size = self.eval("performance.getEntriesByType('navigation')[0].decodedBodySize");
+        assert!(size.as_u64() <= Some(PAGE_BYTES_MAX), "{name} has {size} bytes");
+        assert_eq!(self.browser.faults(), [""; 0], "{name}");
+    }
+
+    /// What axe finds against WCAG A and AA.
+    fn barriers(&self) -> Value {
+        let Ok(axe) = fs::read_to_string(AXE) else {
+            eprintln!("skipped: accessibility needs {AXE}");
+            return json!([]);
+        };
+        if self.eval("typeof axe") == "undefined" {
+            self.eval(&(axe + ";0"));
+        }
+        self.eval(
+            "axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa'], preload: false, \
+             resultTypes: ['violations'] }).then(found => found.violations.map(one => \
+             `${one.id}: ${one.nodes[0].html} ${one.nodes[0].failureSummary}`))",
+        )
+    }
+
+    fn resize(&self, width: u32) {
+        let size =
+            json!({ "width": width, "height": 600, "deviceScaleFactor": 1, "mobile": false });
+        self.call("Emulation.setDeviceMetricsOverride", size);
+    }
+
+    fn picture(&self, name: &str) {
+        let Some(folder) = std::env::var_os("HAVRE_PICTURES") else { return };
+        let taken = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
+        let png = BASE64_STANDARD.decode(taken["data"].as_str().expect("a picture")).expect("PNG");
+        fs::create_dir_all(&folder).expect("a folder for pictures");
+        fs::write(Path::new(&folder).join(format!("{name}.png")), png).expect("room for it");
+    }
+}
+
+impl Drop for Tab {
+    fn drop(&mut self) {
+        // The browser may have ended.
+        let _ = self.browser.call(Some(&self.session), "Page.close", json!({}));
+    }
+}

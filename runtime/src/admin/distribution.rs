@@ -1,0 +1,133 @@
+//! One configuration on all nodes of a module, or on none.
+//!
+//! First every node checks the package and stores it durably; only when all have accepted it does
+//! each node apply it, which is a rename. A node that dies in between keeps the old signature: it
+//! reports that, takes no part, and gets the configuration when it is distributed again.
+
+use havre_core::ids::ModuleId;
+use thiserror::Error;
+
+use super::{
+    StagedConfiguration,
+    client::{AdminClient, ClientError},
+};
+use crate::modules::setup::SetupReport;
+
+/// A package, and the nodes that shall run it.
+#[derive(Clone, Copy)]
+pub struct PackageDistribution<'a> {
+    pub module: &'a str,
+    pub id: ModuleId,
+    /// As [`Package::to_zip`](crate::package::Package::to_zip) makes it.
+    pub package: &'a [u8],
+    /// Name and client of each node, in the order in which they are asked.
+    pub nodes: &'a [(String, AdminClient)],
+}
+
+/// The configuration is in force on one node at least.
+#[derive(Debug, Default)]
+pub struct DistributionReport {
+    pub configured: Vec<ConfiguredNode>,
+    /// Nodes that had accepted the package and then could not apply it.
+    pub left_behind: Vec<NodeObjection>,
+}
+
+#[derive(Debug)]
+pub struct ConfiguredNode {
+    pub node: String,
+    pub staged: StagedConfiguration,
+    /// Of `config` and `postconfig`; their failure does not take the configuration back.
+    pub scripts: SetupReport,
+}
+
+/// Why one node does not take a configuration.
+#[derive(Debug, Error)]
+#[error("{node}: {cause}")]
+pub struct NodeObjection {
+    pub node: String,
+    pub cause: ObjectionCause,
+}
+
+#[derive(Debug, Error)]
+pub enum ObjectionCause {
+    /// It refuses, or does not answer.
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("reads it differently (revision {revision:016x}): is cluster.xml the same there?")]
+    OtherReading { revision: u64 },
+}
+
+#[derive(Debug, Error)]
+#[error("nothing was changed on any node:{}", NodeObjection::list(.0))]
+pub struct DistributionRefused(pub Vec<NodeObjection>);
+
+impl NodeObjection {
+    fn of(node: &str, cause: impl Into<ObjectionCause>) -> Self {
+        Self { node: node.to_owned(), cause: cause.into() }
+    }
+
+    /// Each on a new, indented line.
+    pub fn list(all: &[Self]) -> String {
+        all.iter().map(|one| format!("\n  {one}")).collect()
+    }
+}
+
+impl PackageDistribution<'_> {
+    /// Stages everywhere, then applies. Dropping the future can leave nodes behind: a request
+    /// handler runs it in a task of its own.
+    ///
+    /// # Errors
+    /// A node refuses or is silent before the first has applied it.
+    pub async fn run(self) -> Result<DistributionReport, DistributionRefused> {
+        let done = match self.stage().await {
+            Ok(staged) => self.apply(staged).await,
+            Err(refused) => Err(refused),
+        };
+        if done.is_err() {
+            for (_, client) in self.nodes {
+                // A node that cannot be reached keeps the staged package, which nobody will apply.
+                let _ = client.unstage(self.module).await;
+            }
+        }
+        done
+    }
+
+    async fn stage(self) -> Result<Vec<StagedConfiguration>, DistributionRefused> {
+        let mut staged: Vec<StagedConfiguration> = Vec::new();
+        let (mut objections, mut other_reading) = (Vec::new(), None);
+        for (node, client) in self.nodes {
+            match client.stage(self.module, self.id.0, self.package.to_vec()).await {
+                Ok(answer) if staged.iter().any(|other| other.revision != answer.revision) => {
+                    let cause = ObjectionCause::OtherReading { revision: answer.revision };
+                    other_reading.get_or_insert(NodeObjection::of(node, cause));
+                }
+                Ok(answer) => staged.push(answer),
+                Err(error) => objections.push(NodeObjection::of(node, error)),
+            }
+        }
+        objections.extend(other_reading);
+        if objections.is_empty() { Ok(staged) } else { Err(DistributionRefused(objections)) }
+    }
+
+    async fn apply(
+        self,
+        staged: Vec<StagedConfiguration>,
+    ) -> Result<DistributionReport, DistributionRefused> {
+        let mut report = DistributionReport::default();
+        for ((node, client), staged) in self.nodes.iter().zip(staged) {
+            match client.apply_staged(self.module).await {
+                Ok(scripts) => {
+                    report.configured.push(ConfiguredNode { node: node.clone(), staged, scripts });
+                }
+                Err(error) => report.left_behind.push(NodeObjection::of(node, error)),
+            }
+            if report.configured.is_empty() {
+                break;
+            }
+        }
+        if report.configured.is_empty() {
+            return Err(DistributionRefused(report.left_behind));
+        }
+        Ok(report)
+    }
+}
