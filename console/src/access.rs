@@ -4,23 +4,27 @@
 //! - `hosts`: whether this node is meant.
 //! - `guard`: one of the `sessions` or a password, the role, and whether an order is genuine.
 //!
-//! `signin` makes sessions, from `passwords` of `accounts` or from the `tickets` of another node.
-//! `changes` does what `command` asks for. SECURITY.md tells what all this is meant to withstand.
+//! `signin` makes sessions, from `passwords` (of `accounts` or the `directory`) or from `tickets`.
+//! `changes` does what `command` and the screen `people` ask for; `trust` hands out the authority.
+//! SECURITY.md tells what all this is meant to withstand.
 
 pub(crate) mod accounts;
 pub(crate) mod certificate;
 mod changes;
 pub(crate) mod command;
+mod directory;
 mod error;
 mod guard;
 mod hosts;
 pub(crate) mod listener;
 mod passwords;
+mod people;
 mod refusals;
 mod secrets;
 mod sessions;
 mod signin;
 mod tickets;
+mod trust;
 mod words;
 
 use std::{
@@ -62,8 +66,11 @@ pub(crate) struct SessionNews {
 
 pub(crate) fn routes(table: &mut RouteTable) {
     changes::routes(table);
+    directory::routes(table);
+    people::routes(table);
     signin::routes(table);
     tickets::routes(table);
+    trust::routes(table);
 }
 
 /// Serves browsers, if the daemon has a port for them.

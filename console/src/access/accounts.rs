@@ -7,7 +7,7 @@ use ring::pbkdf2::{self, PBKDF2_HMAC_SHA512};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use super::{AccessError, secrets};
+use super::{AccessError, directory, secrets};
 use crate::{shared::SharedSettings, visit::AccountRole};
 
 const PREFIX: &str = "people/";
@@ -41,6 +41,8 @@ pub(super) struct KnownPerson {
 pub(super) enum PersonProof {
     /// Holds as long as the account has the password with this salt.
     Local { salt: String },
+    /// Holds as long as the directory's settings have this version.
+    Directory { role: AccountRole, version: u64 },
 }
 
 impl AccountRole {
@@ -57,6 +59,9 @@ impl KnownPerson {
             PersonProof::Local { salt } => {
                 let account = named(shared, &self.name).ok()?;
                 (account.password.salt == *salt).then_some(account.role)
+            }
+            PersonProof::Directory { role, version } => {
+                (shared.version(directory::KEY) == *version).then_some(*role)
             }
         }
     }

@@ -10,6 +10,7 @@ pub(super) mod authority;
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 use havre_runtime::cluster::ClusterMembership;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls::{
     CertificateError, ServerConfig,
     client::verify_server_name,
@@ -211,9 +212,16 @@ pub(super) async fn renew_authority(console: &Console) -> Result<(), AccessError
     review(console).await
 }
 
-/// SHA-256 of a certificate, as browsers show it.
-pub(super) fn fingerprint(pem: &str) -> String {
+/// Two lines; Windows shows only the second.
+pub(super) fn fingerprints(pem: &str) -> String {
     let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return String::new() };
-    let hash = ring::digest::digest(&ring::digest::SHA256, &der);
-    Vec::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02X}"))).join(" ")
+    let lines = [("SHA-256", &SHA256), ("SHA-1", &SHA1_FOR_LEGACY_USE_ONLY)].map(|(name, kind)| {
+        let hash = digest(kind, &der);
+        let bytes: String = hash.as_ref().iter().map(|byte| format!(" {byte:02X}")).collect();
+        format!("{name}:{bytes}\n")
+    });
+    lines.concat()
 }
+
+#[cfg(test)]
+mod tests;

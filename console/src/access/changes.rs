@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::{
     AccessError, accounts,
     certificate::{self, CertificateFiles, authority::ConsoleAuthority},
+    directory::{self, DirectorySettings},
     hosts,
     sessions::SessionTimes,
 };
@@ -41,6 +42,7 @@ pub(super) enum AccessChange {
     Sessions { times: SessionTimes },
     Certificate { files: Option<CertificateFiles> },
     RenewAuthority,
+    Directory { settings: Option<Box<DirectorySettings>>, seen: Option<u64> },
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -54,6 +56,8 @@ pub(super) struct AccessSummary {
     pub(super) accounts: BTreeMap<String, AccountRole>,
     /// Where browsers reach each node.
     pub(super) addresses: BTreeMap<String, String>,
+    /// The servers that are asked for company accounts.
+    pub(super) directory: Option<String>,
     pub(super) sessions: SessionTimes,
     /// The certificate of the console's authority, PEM.
     pub(super) authority: Option<String>,
@@ -76,6 +80,7 @@ async fn summary(State(console): ConsoleState) -> Json<AccessSummary> {
     Json(AccessSummary {
         accounts: accounts::all(shared).into_iter().map(|(name, one)| (name, one.role)).collect(),
         addresses: nodes.map(|node| (node.clone(), hosts::url_of(&console, node))).collect(),
+        directory: shared.get(directory::KEY).map(|set: DirectorySettings| set.servers),
         sessions: SessionTimes::of(shared),
         uncovered: hosts.filter(is_outside).collect(),
         authority: authority.map(|authority| authority.files.chain),
@@ -135,6 +140,9 @@ impl AccessChange {
             Self::Sessions { times } => times.set(shared).await,
             Self::Certificate { files } => certificate::install(console, files.as_ref()).await,
             Self::RenewAuthority => certificate::renew_authority(console).await,
+            Self::Directory { settings, seen } => {
+                directory::set(shared, settings.as_deref(), *seen).await
+            }
         }
     }
 
@@ -154,6 +162,8 @@ impl AccessChange {
             Self::Certificate { files: Some(_) } => "certificate".to_owned(),
             Self::Certificate { files: None } => "certificate --remove".to_owned(),
             Self::RenewAuthority => "authority --renew".to_owned(),
+            Self::Directory { settings: Some(set), .. } => format!("directory set {}", set.servers),
+            Self::Directory { settings: None, .. } => "directory remove".to_owned(),
         }
     }
 }

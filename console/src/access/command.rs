@@ -15,6 +15,7 @@ use super::{
     accounts,
     certificate::{self, CertificateFiles},
     changes::{AccessChange, AccessChanged, AccessSummary, PATH},
+    directory::command::DirectoryCommand,
     words,
 };
 use crate::{visit::AccountRole, words::Language};
@@ -54,6 +55,9 @@ pub(crate) enum AccessCommand {
         /// The account.
         name: String,
     },
+    /// Company accounts: LDAP and Active Directory.
+    #[command(subcommand)]
+    Directory(DirectoryCommand),
     /// Sets where browsers reach a node, if not at its first address in cluster.xml.
     Address {
         /// The node.
@@ -104,9 +108,10 @@ impl AccessCommand {
         let summary: AccessSummary = client.get(PATH).await?;
         let (change, done) = match self {
             Self::List => return print(&listed(&summary)),
+            Self::Directory(command) => return command.run(client).await,
             Self::Authority { renew: false } => {
                 let pem = summary.authority.context("no node serves the console yet")?;
-                return print(&format!("SHA-256 {}\n{pem}", certificate::fingerprint(&pem)));
+                return print(&(certificate::fingerprints(&pem) + &pem));
             }
             Self::Authority { renew: true } => {
                 (AccessChange::RenewAuthority, "browsers must trust the new authority".to_owned())
@@ -168,6 +173,9 @@ fn listed(summary: &AccessSummary) -> String {
     }
     if summary.accounts.is_empty() {
         text += "no account yet: havre console add NAME --role admin\n";
+    }
+    if let Some(servers) = &summary.directory {
+        text += &format!("company accounts: {servers}\n");
     }
     let (lock, end) = (summary.sessions.lock_seconds, summary.sessions.end_seconds);
     text + &format!("sessions lock after {lock} s idle, and end after {end} s without a page\n")

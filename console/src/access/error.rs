@@ -7,7 +7,7 @@ use havre_runtime::{admin::api::RefusedRequest, store::StoreError};
 use thiserror::Error;
 use tokio::task::JoinError;
 
-use super::{accounts, words};
+use super::{accounts, directory::DirectoryError, words};
 use crate::{page::answer::FormRefusal, shared::SharedError, visit::AccountRole, words::Language};
 
 /// Nothing was done.
@@ -29,6 +29,7 @@ pub(crate) enum AccessError {
     OtherOrigin,
     WrongToken,
     Repeated,
+    Directory(#[from] DirectoryError),
     Certificate(#[from] rcgen::Error),
     Tls(#[from] rustls::Error),
     Pem(#[from] rustls::pki_types::pem::Error),
@@ -58,6 +59,7 @@ impl AccessError {
             Self::OtherOrigin => words::other_origin(l),
             Self::WrongToken => words::wrong_token(l),
             Self::Repeated => words::repeated(l),
+            Self::Directory(error) => error.sentence(l),
             Self::Certificate(error) => words::failed(l, error),
             Self::Tls(error) => words::bad_certificate(l, error),
             Self::Pem(error) => words::bad_certificate(l, error),

@@ -8,6 +8,7 @@ use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
+    body::Body,
     http::{HeaderValue, Request},
     response::Response,
 };
@@ -131,7 +132,8 @@ async fn answer(
 ) -> Result<Response, Infallible> {
     place.await_turn().await;
     request.extensions_mut().insert(place.clone());
-    let answered = TowerToHyperService::new(router).call(request.map(patience::timed));
+    let answered =
+        TowerToHyperService::new(router).call(request.map(Body::new).map(patience::timed));
     let mut response = answered.await?;
     place.answered();
     for (name, value) in HEADERS {

@@ -9,12 +9,15 @@ use std::{
 };
 
 use havre_runtime::transport::visitors::network;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::OwnedMutexGuard,
+    time::{Instant, sleep_until},
+};
 
 use super::{
     AccessError,
     accounts::{self, KnownPerson, PasswordHash},
-    held,
+    directory, held,
     listener::places::{ConnectionPlace, ConnectionStanding},
     refusals, secrets,
 };
@@ -84,12 +87,28 @@ pub(super) async fn check(
     name: &str,
     password: &str,
 ) -> Result<KnownPerson, AccessError> {
-    let address = place.address;
-    let turn = console.access.passwords.line_up(network(address));
+    check_in_turn(console, place.address, await_turn(console, place).await?, name, password).await
+}
+
+async fn await_turn(
+    console: &Console,
+    place: &ConnectionPlace,
+) -> Result<OwnedMutexGuard<Failures>, AccessError> {
+    let turn = console.access.passwords.line_up(network(place.address));
     let turn = turn.ok_or(AccessError::TooManyAttempts)?;
     place.raise(ConnectionStanding::SigningIn);
-    let mut failures = turn.lock_owned().await;
+    let failures = turn.lock_owned().await;
     sleep_until(failures.last + failures.pause()).await;
+    Ok(failures)
+}
+
+async fn check_in_turn(
+    console: &Arc<Console>,
+    address: IpAddr,
+    mut failures: OwnedMutexGuard<Failures>,
+    name: &str,
+    password: &str,
+) -> Result<KnownPerson, AccessError> {
     let (console, name, text) = (Arc::clone(console), accounts::normal(name), password.to_owned());
     // A task of its own, so that hanging up neither frees the turn nor hides the failure.
     let checked = tokio::spawn(async move {
@@ -113,21 +132,21 @@ async fn identify(console: &Console, name: &str, text: &str) -> Result<KnownPers
     };
     match account {
         Some(account) if matches => Ok(account.person(name)),
-        _ => Err(AccessError::WrongPassword),
+        Some(_) => Err(AccessError::WrongPassword),
+        None => directory::identify(&console.shared, name, text).await,
     }
 }
 
-/// As [`check`], for programs, which send their password with every request. What is remembered
-/// holds for one address only: elsewhere a quick answer would confirm a guess without a pause.
+/// As [`check`], for programs, which send their password with every request. They wait for
+/// their turn all the same: a quick answer would confirm a guess without the pause.
 pub(super) async fn check_program(
     console: &Arc<Console>,
     place: &ConnectionPlace,
     name: &str,
     password: &str,
 ) -> Result<KnownPerson, AccessError> {
-    let checks = &console.access.passwords;
-    let all = format!("{} {name}:{password}", place.address);
-    let key = blake3::keyed_hash(&checks.key, all.as_bytes());
+    let (checks, turn) = (&console.access.passwords, await_turn(console, place).await?);
+    let key = blake3::keyed_hash(&checks.key, format!("{name}:{password}").as_bytes());
     let known = held(&checks.remembered).iter().find(|(known, ..)| *known == key).cloned();
     if let Some((_, at, person)) = known
         && at.elapsed() < REMEMBERED_FOR
@@ -135,7 +154,7 @@ pub(super) async fn check_program(
     {
         return Ok(person);
     }
-    let person = check(console, place, name, password).await?;
+    let person = check_in_turn(console, place.address, turn, name, password).await?;
     let mut remembered = held(&checks.remembered);
     remembered.truncate(REMEMBERED_MAX - 1);
     remembered.push_front((key, Instant::now(), person.clone()));

@@ -19,8 +19,8 @@ use tracing::warn;
 
 use super::{
     AccessError,
-    accounts::KnownPerson,
-    held,
+    accounts::{KnownPerson, PersonProof},
+    directory, held,
     secrets::{self, ClusterSeal},
 };
 use crate::{
@@ -114,7 +114,9 @@ impl BrowserSession {
     pub(super) fn role(&self, shared: &SharedSettings, now: u64) -> Option<AccountRole> {
         let unseen_seconds = now.saturating_sub(self.seen_ms) / 1_000;
         let lasts = unseen_seconds < u64::from(SessionTimes::of(shared).end_seconds);
-        self.person.role(shared).filter(|_| lasts)
+        let is_stale = matches!(self.person.proof, PersonProof::Directory { .. })
+            && now.abs_diff(self.proven_ms) >= directory::PROOF_LIFE_MS;
+        self.person.role(shared).filter(|_| lasts && !is_stale)
     }
 }
 

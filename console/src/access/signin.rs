@@ -15,7 +15,7 @@ use super::{
     listener::places::ConnectionPlace,
     passwords, refusals,
     sessions::{self, BrowserSession},
-    words,
+    trust, words,
 };
 use crate::{
     page::{
@@ -83,6 +83,7 @@ async fn show(State(console): ConsoleState, l: Language, Query(asked): Query<Sig
             div.acts { button.main { (words::sign_in(l)) } }
             div.answer {}
             p.help { (words::forgotten(l)) " " code { "havre console password NAME" } }
+            p.help { (trust::link(l)) }
         }
     };
     page::bare(l, &title, content)

@@ -9,7 +9,6 @@ use std::{
 
 use axum::{BoxError, body::Body};
 use futures_util::{TryStreamExt, stream};
-use hyper::body::Incoming;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -21,9 +20,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 2
 /// For a whole body, which may be a package on a slow line.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
-pub(super) fn timed(body: Incoming) -> Body {
+pub(super) fn timed(body: Body) -> Body {
     let end = Instant::now() + BODY_TIMEOUT;
-    let pieces = Body::new(body).into_data_stream();
+    let pieces = body.into_data_stream();
     Body::from_stream(stream::try_unfold(pieces, move |mut pieces| async move {
         let piece =
             timeout_at(end.min(Instant::now() + STALL_TIMEOUT), pieces.try_next()).await??;
@@ -74,5 +73,28 @@ impl AsyncWrite for ImpatientStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_reads_nothing_is_given_up() -> io::Result<()> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let _client = TcpStream::connect(listener.local_addr()?).await?;
+        let mut stream = ImpatientStream::new(listener.accept().await?.0);
+        let written = tokio::io::copy(&mut tokio::io::repeat(0), &mut stream).await;
+        assert_eq!(written.map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_body_that_stops_is_given_up() {
+        let body = timed(Body::from_stream(stream::pending::<io::Result<Vec<u8>>>()));
+        assert!(axum::body::to_bytes(body, 1).await.is_err());
     }
 }

@@ -1,0 +1,183 @@
+//! Company accounts: people of an LDAP directory or of Active Directory, whose groups give them a
+//! role. `lookup` asks the directory; [`page`] and [`command`] set it up.
+
+pub(super) mod command;
+mod lookup;
+pub(super) mod page;
+pub(super) mod words;
+
+use std::sync::Arc;
+
+use axum::{Json, extract::State, http::Uri, routing::post};
+use havre_runtime::admin::api::RefusedRequest;
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use tokio::task::spawn_blocking;
+
+use super::{
+    AccessError,
+    accounts::{KnownPerson, PersonProof},
+};
+use crate::{
+    routes::{Operation, RouteTable},
+    service::ConsoleState,
+    shared::SharedSettings,
+    visit::AccountRole,
+    words::Language,
+};
+
+pub(super) const KEY: &str = "directory";
+const TEST_PATH: &str = "/api/v1/access/directory/test";
+const SERVERS_MAX: usize = 3;
+/// The directory does not tell when a person leaves, so a session must ask it again after this.
+pub(super) const PROOF_LIFE_MS: u64 = 12 * 3_600_000;
+
+/// An empty text is a setting that is not used.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(super) struct DirectorySettings {
+    /// `ldaps://HOST`, or `ldap://HOST` for StartTLS; several are separated by spaces.
+    pub(super) servers: String,
+    /// The authority of the servers' certificates, PEM; without it, those of the system.
+    authority: String,
+    /// Below which people and groups are searched.
+    base: String,
+    /// Of Active Directory, as `example.org`.
+    domain: String,
+    /// The account that searches; without it the person does, or nobody in particular.
+    reader: String,
+    reader_password: String,
+    admin_group: String,
+    control_group: String,
+    monitor_group: String,
+}
+
+#[derive(Debug, Error)]
+#[error("{}", self.sentence(Language::En))]
+pub(crate) enum DirectoryError {
+    BadServers,
+    Incomplete,
+    ReaderRefused,
+    Failed(String),
+    NotFound,
+    NoRole,
+    /// What a stranger is told instead of the details.
+    Unavailable,
+    ChangedMeanwhile,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+struct DirectoryTrial {
+    name: String,
+    password: String,
+}
+
+impl DirectoryError {
+    pub(super) fn sentence(&self, l: Language) -> String {
+        match self {
+            Self::BadServers => words::bad_servers(l, SERVERS_MAX),
+            Self::Incomplete => words::incomplete(l),
+            Self::ReaderRefused => words::reader_refused(l),
+            Self::Failed(error) => words::failed(l, error),
+            Self::NotFound => words::not_found(l),
+            Self::NoRole => words::no_role(l),
+            Self::Unavailable => words::unavailable(l),
+            Self::ChangedMeanwhile => words::changed_meanwhile(l),
+        }
+    }
+}
+
+impl DirectorySettings {
+    /// The highest role first.
+    fn groups(&self) -> [(AccountRole, &str); 3] {
+        [
+            (AccountRole::Admin, &self.admin_group),
+            (AccountRole::Control, &self.control_group),
+            (AccountRole::Monitor, &self.monitor_group),
+        ]
+    }
+
+    /// Checks the settings, and returns how to speak to the servers: never without TLS.
+    async fn checked(&self) -> Result<Arc<ClientConfig>, AccessError> {
+        let is_server = |url: &str| {
+            let is_ldap = url.starts_with("ldaps://") || url.starts_with("ldap://");
+            is_ldap && !url.contains('@') && url.parse::<Uri>().is_ok()
+        };
+        let mut servers = self.servers.split_whitespace();
+        if !(1..=SERVERS_MAX).contains(&servers.clone().count()) || !servers.all(is_server) {
+            return Err(DirectoryError::BadServers.into());
+        }
+        let groups = self.groups().map(|(_, group)| group.trim());
+        let groups = Vec::from_iter(groups.into_iter().filter(|group| !group.is_empty()));
+        if !self.base.contains('=') || groups.is_empty() || groups.iter().any(|g| !g.contains('='))
+        {
+            return Err(DirectoryError::Incomplete.into());
+        }
+        if !self.reader.is_empty() && self.reader_password.is_empty() {
+            return Err(DirectoryError::ReaderRefused.into());
+        }
+        let (mut roots, pem) = (RootCertStore::empty(), self.authority.trim().as_bytes());
+        if pem.is_empty() {
+            let of_system = spawn_blocking(rustls_native_certs::load_native_certs).await?;
+            roots.add_parsable_certificates(of_system.certs);
+        } else {
+            roots.add(CertificateDer::from_pem_slice(pem)?)?;
+            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).skip(1).flatten());
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let tls = ClientConfig::builder_with_provider(provider);
+        let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots);
+        Ok(Arc::new(tls.with_no_client_auth()))
+    }
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let operation = Operation::post(TEST_PATH, "Asks the directory for the role of a person.");
+    table.interface(operation.takes::<DirectoryTrial>().answers::<AccountRole>(), post(test));
+    page::routes(table);
+}
+
+async fn test(
+    State(console): ConsoleState,
+    Json(trial): Json<DirectoryTrial>,
+) -> Result<Json<AccountRole>, RefusedRequest> {
+    let settings = console.shared.get(KEY).unwrap_or_default();
+    Ok(Json(lookup::role_of(&settings, &trial.name, &trial.password).await?))
+}
+
+/// Any change ends the sessions of company accounts. `seen` is the version that a form showed.
+pub(super) async fn set(
+    shared: &SharedSettings,
+    settings: Option<&DirectorySettings>,
+    seen: Option<u64>,
+) -> Result<(), AccessError> {
+    if let Some(settings) = settings {
+        settings.checked().await?;
+    }
+    if seen.is_some_and(|seen| seen != shared.version(KEY)) {
+        return Err(DirectoryError::ChangedMeanwhile.into());
+    }
+    Ok(shared.set(KEY, &settings).await?)
+}
+
+/// For a sign-in, whose errors tell neither who exists nor how the directory is set up.
+pub(super) async fn identify(
+    shared: &SharedSettings,
+    name: &str,
+    password: &str,
+) -> Result<KnownPerson, AccessError> {
+    let version = shared.version(KEY);
+    let settings = shared.get(KEY).ok_or(AccessError::WrongPassword)?;
+    let role = lookup::role_of(&settings, name, password).await.map_err(|error| match error {
+        AccessError::WrongPassword | AccessError::Directory(DirectoryError::NoRole) => error,
+        AccessError::Directory(DirectoryError::NotFound) => AccessError::WrongPassword,
+        _ => DirectoryError::Unavailable.into(),
+    })?;
+    Ok(KnownPerson { name: name.to_owned(), proof: PersonProof::Directory { role, version } })
+}

@@ -1,0 +1,106 @@
+//! The screen "People": who may do what, and the `record` of who did what. `forms` change accounts.
+
+mod forms;
+mod record;
+mod words;
+
+use axum::{extract::RawQuery, routing::get};
+use maud::{Markup, html};
+
+use super::{
+    accounts,
+    changes::{self, AccessChange},
+    directory::{self, DirectorySettings},
+    trust,
+};
+use crate::{
+    page::{
+        self, Screen,
+        answer::{FormAnswer, FormResult},
+        parts::{Tone, note},
+    },
+    routes::RouteTable,
+    visit::{AccountRole, Visit},
+    words::Language,
+};
+
+pub(super) fn routes(table: &mut RouteTable) {
+    table.page(AccountRole::Monitor, "/people", get(show));
+    forms::routes(table);
+    record::routes(table);
+}
+
+/// Makes the change that a form asks for, and goes back to this screen.
+pub(super) async fn carry_out(visit: &Visit, change: AccessChange) -> FormResult {
+    let made = change.make(&visit.console, visit.caller()).await;
+    made.map_err(|error| error.in_form(visit.language))?;
+    Ok(saved(visit).await)
+}
+
+async fn saved(visit: &Visit) -> FormAnswer {
+    changes::spread(&visit.console).await;
+    FormAnswer::GoTo("/people?saved".to_owned())
+}
+
+async fn show(visit: Visit, RawQuery(query): RawQuery) -> Markup {
+    let l = visit.language;
+    let record = record::card(&visit).await;
+    let content = html! {
+        @if query.as_deref() == Some("saved") { (note(Tone::Ok, words::saved(l))) }
+        section #accounts .card data-region {
+            h1 { (words::who_may(l)) }
+            @if visit.may(AccountRole::Admin) {
+                (everybody(&visit))
+            } @else {
+                p { (visit.name) " · " (rights(l, visit.role)) }
+            }
+            @if accounts::named(&visit.console.shared, &visit.name).is_ok() {
+                p { a href="/people/password" { (words::own_password(l)) } }
+            }
+            p { (trust::link(l)) }
+        }
+        (record)
+    };
+    page::whole(&visit, Screen::People, &page::words::people(l), content)
+}
+
+fn everybody(visit: &Visit) -> Markup {
+    let (l, shared, picture) = (visit.language, &visit.console.shared, visit.console.picture());
+    html! {
+        @for node in picture.nodes.iter().filter(|node| node.silence.is_some()) {
+            (note(Tone::Warn, super::words::unreached(l, &node.name)))
+        }
+        table.stack {
+            thead { tr { th { (super::words::name(l)) } th { (words::may(l)) } td {} } }
+            tbody {
+                @for (name, account) in accounts::all(shared) {
+                    tr {
+                        th scope="row" { (name) }
+                        td { (rights(l, account.role)) }
+                        td {
+                            a href={ "/people/accounts/" (name) } {
+                                (words::change(l)) span.unseen { " " (name) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        div.acts { a.btn.main href="/people/accounts" { (words::add(l)) } }
+        p {
+            a href=(directory::page::PATH) { (directory::words::title(l)) }
+            @if let Some(set) = shared.get::<DirectorySettings>(directory::KEY) {
+                " " code { (set.servers) }
+            }
+        }
+    }
+}
+
+fn rights(l: Language, role: AccountRole) -> Markup {
+    let rights = match role {
+        AccountRole::Monitor => words::monitor_may(l),
+        AccountRole::Control => words::control_may(l),
+        AccountRole::Admin => words::admin_may(l),
+    };
+    html! { span { strong { (role.word()) } " " span.help { (rights) } } }
+}
