@@ -38,6 +38,8 @@ impl RouteTable {
         crate::overview::routes(&mut table);
         crate::page::assets::routes(&mut table);
         crate::picture::watcher::routes(&mut table);
+        crate::servers::routes(&mut table);
+        crate::settings::routes(&mut table);
         crate::shared::exchange::routes(&mut table);
         openapi::routes(&mut table);
         table

@@ -24,6 +24,8 @@ pub(crate) struct Console {
     pub(crate) membership: ClusterMembership,
     pub(crate) ports: Ports,
     pub(crate) pictures: watch::Sender<Arc<ClusterPicture>>,
+    pub(crate) machines: crate::servers::facts::MachineCache,
+    pub(crate) claims: crate::settings::claim::SettingsClaims,
     pub(crate) shared: SharedSettings,
     pub(crate) access: crate::access::AccessState,
 }
@@ -39,6 +41,8 @@ pub fn start(context: ConsoleContext) -> Result<RunningConsole> {
     let ConsoleContext { api, membership, ports } = context;
     let console = Arc::new(Console {
         shared: SharedSettings::open(&api.state_dir, &membership)?,
+        machines: Default::default(),
+        claims: Default::default(),
         pictures: watch::Sender::default(),
         access: Default::default(),
         api,

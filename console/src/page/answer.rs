@@ -2,7 +2,10 @@
 //! go on; anything else appears in the form and stays until the form is sent again.
 
 use axum::{
-    http::StatusCode,
+    http::{
+        StatusCode,
+        header::{CONTENT_DISPOSITION, CONTENT_TYPE},
+    },
     response::{IntoResponse, Response},
 };
 use maud::{Markup, Render, html};
@@ -13,6 +16,8 @@ use super::{
     whole, words,
 };
 use crate::visit::Visit;
+
+pub(crate) const ZIP: &str = "application/zip";
 
 pub(crate) enum FormAnswer {
     /// Done: the browser opens this path, whose values are percent-encoded.
@@ -52,6 +57,12 @@ impl IntoResponse for FormRefusal {
     fn into_response(self) -> Response {
         (self.0, self.1).into_response()
     }
+}
+
+/// A zip archive that browsers save under a plain name.
+pub(crate) fn archive(name: &str, bytes: Vec<u8>) -> Response {
+    let saved = format!("attachment; filename=\"{name}\"");
+    ([(CONTENT_TYPE, ZIP), (CONTENT_DISPOSITION, &saved)], bytes).into_response()
 }
 
 /// The page for a module, or something else in a path, that does not exist.

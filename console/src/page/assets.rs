@@ -16,10 +16,12 @@ macro_rules! joined {
 
 const STYLES: &str = joined! {
     "console.css",
+    "settings.css",
 };
 const SCRIPT: &str = joined! {
     "console.js",
     "live.js",
+    "settings.js",
     "access.js",
 };
 const ICON: &str = include_str!("../../assets/icon.svg");

@@ -1,0 +1,63 @@
+// The editor of settings: keeps drafts in this tab, marks findings, carries out corrections.
+on("DOMContentLoaded", () => {
+  // Drafts may hold passwords: they end with the session.
+  if (!one("#age")) delete sessionStorage.settings;
+  const form = one("#settings");
+  if (!form) return;
+  const text = one("#text"), lines = one("#lines"), key = form.action + form.dataset.part;
+  const values = () => Object.fromEntries(new FormData(form)), fresh = values();
+  const drafts = JSON.parse(sessionStorage.settings ?? "{}");
+  const keep = (name, draft) => sessionStorage.settings = JSON.stringify(Object.assign(drafts, { [name]: draft }));
+  const check = () => form.base.dispatchEvent(new Event("input", { bubbles: true }));
+
+  function mark() {
+    for (const field of all(".fields [id]")) {
+      field.ariaInvalid = all("a[data-tone=bad]").some(link => link.hash === "#" + field.id);
+    }
+    if (!text) return;
+    lines.innerHTML = "<div></div>".repeat(text.value.split("\n").length);
+    for (const { dataset } of all("[data-line]").reverse()) {
+      lines.children[dataset.line - 1]?.setAttribute("class", dataset.tone);
+    }
+    (text.onscroll = () => lines.style.top = -text.scrollTop + "px")();
+  }
+  function follow() {
+    one("fieldset", form).disabled = !!one("#read-only");
+    check();
+  }
+
+  form.oninput = ({ isTrusted }) => {
+    // These buttons were made for the text as it was.
+    for (const button of all("[formaction], [data-word]", form)) button.disabled = true;
+    if (isTrusted) one("#applied")?.remove();
+    const edits = Object.entries(values()).filter(([name, value]) => value !== fresh[name]);
+    if (!one("#read-only")) keep(key, edits.length ? [...edits, ["base", form.base.value]] : []);
+    mark();
+  };
+  form.onsubmit = () => keep("sent", key);
+  form.onclick = ({ target: { dataset: { line, word, from, to, base, discard } } }) => {
+    if (line) {
+      const start = text.value.split("\n", line - 1).join("\n").length + (line > 1);
+      text.setSelectionRange(start, start);
+      text.scrollTop = lines.children[line - 1].offsetTop - 60;
+    }
+    if (word) text.setRangeText(word, from, to, "end");
+    if (line || word) text.focus();
+    if (base) form.base.value = base;
+    if (word || base) check();
+    if (discard === "") {
+      keep(key);
+      location.reload();
+    }
+  };
+
+  if (one("#applied")) {
+    keep(drafts.sent);
+    history.replaceState(null, "", location.pathname);
+  }
+  for (const [name, value] of drafts[key] ?? []) if (form[name]) form[name].value = value;
+  on("havre:checked", mark);
+  on("havre:answered", check);
+  new MutationObserver(follow).observe(one("#standing"), { childList: true });
+  follow();
+});

@@ -1,0 +1,73 @@
+//! The servers: do they hear each other, and are they fit?
+//!
+//! `hearing` and `machines` are the two tables, `finding` what is wrong in them, `steps` the ways
+//! back, `support` the file for those who help. `facts` fetches what the picture does not hold.
+
+pub(crate) mod facts;
+mod finding;
+mod hearing;
+mod machines;
+mod steps;
+mod support;
+mod words;
+
+use axum::routing::get;
+use maud::{Markup, html};
+
+use crate::{
+    page::{
+        self, Screen,
+        parts::{Tone, banner, note},
+    },
+    routes::RouteTable,
+    visit::{AccountRole, Visit},
+};
+
+pub(crate) fn routes(table: &mut RouteTable) {
+    table.page(AccountRole::Monitor, "/servers", get(show));
+    facts::routes(table);
+    support::routes(table);
+}
+
+async fn show(visit: Visit) -> Markup {
+    let (l, console) = (visit.language, &visit.console);
+    let (picture, facts) = (console.picture(), facts::known(console));
+    let findings = finding::all(&picture);
+    let is_fetching = facts.values().any(|known| known.is_fetching);
+    let content = html! {
+        div #findings .stacked data-region {
+            @for (at, finding) in findings.iter().enumerate() {
+                @let (tone, headline, text) = finding.told(l, console);
+                @if at == 0 {
+                    (banner(tone, &headline, text))
+                } @else {
+                    (note(tone, html! { strong { (headline) } br; (text) }))
+                }
+            }
+            @for node in &picture.nodes {
+                @for problem in node.current().iter().flat_map(|said| &said.snapshot.node.problems) {
+                    (note(Tone::Bad, html! { (node.name) ": " span lang="en" { (problem) } }))
+                }
+            }
+        }
+        div #hearing data-region { (hearing::render(l, &picture)) }
+        section #back .card data-region { (steps::back(l, console, &findings)) }
+        section.card {
+            h2 { (page::words::servers(l)) }
+            div #machines data-region data-refresh[is_fetching] {
+                (machines::render(l, console.own_name(), &picture, &facts))
+            }
+            div.acts {
+                @if visit.may(AccountRole::Admin) {
+                    a.btn href=(support::PATH) download { (words::save_for_support(l)) }
+                } @else {
+                    button disabled { (words::save_for_support(l)) }
+                }
+                a.btn href="/trust" { (words::trust(l)) }
+            }
+            p.help { (words::about_support(l)) }
+        }
+        div #replace data-region { (steps::replace(l, console, &picture)) }
+    };
+    page::whole(&visit, Screen::Servers, &page::words::servers(l), content)
+}

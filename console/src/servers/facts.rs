@@ -1,0 +1,134 @@
+//! Room and certificate of each node. A page gets what is known at once; what is old is fetched in
+//! the background, so that neither a silent node nor a hanging disk holds it up.
+
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    process::Stdio,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use axum::{Json, extract::State, routing::get};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::{process::Command, time::timeout};
+
+use crate::{
+    routes::{Operation, RouteTable},
+    service::{Console, ConsoleState},
+};
+
+const PATH: &str = "/api/v1/machine";
+const AGE_MAX: Duration = Duration::from_secs(30);
+/// For all directories together.
+const MEASURE_LIMIT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub(super) struct MachineFacts {
+    /// On the disk of the state directory.
+    pub(super) state: Option<DiskRoom>,
+    /// For each module with replicated directories: on the disk with the least.
+    pub(super) data: BTreeMap<String, DiskRoom>,
+    /// The end of the certificate that the node shows to the others, in seconds since 1970.
+    pub(super) certificate_end_s: Option<u64>,
+}
+
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+pub(super) struct DiskRoom {
+    pub(super) free_bytes: u64,
+    pub(super) total_bytes: u64,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct KnownFacts {
+    /// `None`: the node has not told them.
+    pub(super) facts: Option<MachineFacts>,
+    pub(super) is_fetching: bool,
+    fetched: Option<Instant>,
+}
+
+/// One entry for each node of the cluster at most.
+#[derive(Default)]
+pub(crate) struct MachineCache(Mutex<BTreeMap<String, KnownFacts>>);
+
+impl MachineCache {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, KnownFacts>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn known(console: &Arc<Console>) -> BTreeMap<String, KnownFacts> {
+    let mut all = console.machines.lock();
+    for node in &console.picture().nodes {
+        let known = all.entry(node.name.clone()).or_default();
+        if node.current().is_none() {
+            (known.facts, known.fetched) = (None, None);
+        } else if !known.is_fetching && known.fetched.is_none_or(|at| at.elapsed() > AGE_MAX) {
+            known.is_fetching = true;
+            tokio::spawn(fetch(Arc::clone(console), node.name.clone()));
+        }
+    }
+    all.clone()
+}
+
+async fn fetch(console: Arc<Console>, node: String) {
+    let facts = console.client(&node).get(PATH).await.ok();
+    let known = KnownFacts { facts, is_fetching: false, fetched: Some(Instant::now()) };
+    console.machines.lock().insert(node, known);
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let operation = Operation::get(PATH, "Room on this node's disks, and its certificate's end.");
+    table.interface(operation.answers::<MachineFacts>(), get(own));
+}
+
+async fn own(State(console): ConsoleState) -> Json<MachineFacts> {
+    let end_s = console.membership.stream_security().ok().and_then(|own| own.own_rest(0));
+    let certificate_end_s = end_s.and_then(|end_s| end_s.try_into().ok());
+    let mut facts = MachineFacts { state: None, data: BTreeMap::new(), certificate_end_s };
+    let measure = async {
+        facts.state = room(console.state_dir()).await;
+        for module in &console.picture().modules {
+            let rfs = module.installed.as_ref().and_then(|own| own.config.rfs.as_ref());
+            for replicated in rfs.map_or(&[][..], |rfs| &rfs.directories) {
+                let Some(found) = room(&replicated.dir).await else { continue };
+                let least = facts.data.entry(module.name.clone()).or_insert(found);
+                *least = found.min(*least);
+            }
+        }
+    };
+    // What was measured until then is told.
+    let _ = timeout(MEASURE_LIMIT, measure).await;
+    Json(facts)
+}
+
+/// Asks another process. The daemon serves the replicated directories itself: a thread of its own
+/// that waits for one of them when the daemon is killed could keep it from ending.
+async fn room(directory: &Path) -> Option<DiskRoom> {
+    let mut df = Command::new("df");
+    df.args(["-Pk", "--"]).arg(directory).stdin(Stdio::null()).kill_on_drop(true);
+    room_in(&String::from_utf8_lossy(&df.output().await.ok()?.stdout))
+}
+
+/// Reads the portable format of df(1p). Names may have blanks, so the percentage is the landmark.
+fn room_in(output: &str) -> Option<DiskRoom> {
+    let words: Vec<&str> = output.lines().nth(1)?.split_whitespace().collect();
+    let numbers = words.windows(4).find(|four| four[3].ends_with('%'))?;
+    let bytes = |kib: &str| kib.parse::<u64>().ok()?.checked_mul(1024);
+    Some(DiskRoom { total_bytes: bytes(numbers[0])?, free_bytes: bytes(numbers[2])? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn room_is_found_between_names_with_blanks() {
+        let found = room_in("Filesystem 1024-blocks\nmy disk 2 10 7 2 78% /srv/my data\n");
+        assert_eq!(found, Some(DiskRoom { free_bytes: 2048, total_bytes: 10_240 }));
+        assert_eq!(room_in(""), None);
+    }
+}

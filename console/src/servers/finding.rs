@@ -1,0 +1,74 @@
+//! What is wrong between the servers. What that means for an application is the verdict's matter.
+
+use std::collections::BTreeSet;
+
+use havre_runtime::admin::remote::ADMIN_PORT_DEFAULT;
+
+use super::{hearing::heard_by, words};
+use crate::{page::parts::Tone, picture::ClusterPicture, service::Console, words::Language};
+
+/// The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ServerFinding<'a> {
+    /// Neither answers nor heartbeats arrive.
+    Silent(&'a str),
+    /// Both run, and heartbeats do not pass on that network.
+    NotHeard {
+        network: &'a str,
+    },
+    WitnessSilent,
+    /// Its heartbeats arrive, and it does not answer questions.
+    PortClosed(&'a str),
+    SingleServer,
+    AllAnswer,
+}
+
+/// Never empty.
+pub(super) fn all(picture: &ClusterPicture) -> BTreeSet<ServerFinding<'_>> {
+    let heard: Vec<_> = picture.nodes.iter().map(heard_by).collect();
+    let mut found = BTreeSet::new();
+    for node in &picture.nodes {
+        let links = heard.iter().filter_map(|heard| heard.get(&*node.name)).flatten();
+        match node.current() {
+            Some(said) if said.snapshot.node.witness == Some(false) => {
+                found.insert(ServerFinding::WitnessSilent);
+            }
+            Some(_) => {}
+            None if links.clone().any(|(_, arrives)| *arrives) => {
+                found.insert(ServerFinding::PortClosed(&node.name));
+            }
+            None => {
+                found.insert(ServerFinding::Silent(&node.name));
+                continue;
+            }
+        }
+        let lost = links.filter(|(_, arrives)| !**arrives);
+        found.extend(lost.map(|(network, _)| ServerFinding::NotHeard { network }));
+    }
+    if picture.nodes.len() < 2 {
+        found.insert(ServerFinding::SingleServer);
+    } else if found.is_empty() {
+        found.insert(ServerFinding::AllAnswer);
+    }
+    found
+}
+
+impl ServerFinding<'_> {
+    /// With headline and remedy.
+    pub(super) fn told(self, l: Language, console: &Console) -> (Tone, String, String) {
+        match self {
+            Self::Silent(node) => (Tone::Bad, words::is_silent(l, node), words::silent_remedy(l)),
+            Self::NotHeard { network } => {
+                let remedy = words::network_remedy(l, console.membership.config().port);
+                (Tone::Warn, words::network_lost(l, network), remedy)
+            }
+            Self::WitnessSilent => (Tone::Warn, words::witness_silent(l), words::witness_remedy(l)),
+            Self::PortClosed(node) => {
+                let port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);
+                (Tone::Warn, words::port_closed(l, node, port), words::port_remedy(l, port))
+            }
+            Self::SingleServer => (Tone::Warn, words::single(l), words::single_remedy(l)),
+            Self::AllAnswer => (Tone::Ok, words::all_answer(l), words::nothing_lost(l)),
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Who hears whom on which network, as each node says itself.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use havre_core::{status::ResyncProgress, verdict::VerdictCause};
+use havre_runtime::events::time::unix_ms;
+use maud::{Markup, html};
+
+use super::words;
+use crate::{
+    page::parts::{Tone, fact, moment},
+    picture::{ClusterPicture, NodePicture},
+    words::Language,
+};
+
+/// By peer and network: whether heartbeats arrive. Only modules send them, so nodes without a
+/// common one are not in it.
+pub(super) type HeardPeers<'a> = BTreeMap<&'a str, BTreeMap<&'a str, bool>>;
+
+pub(super) fn heard_by(node: &NodePicture) -> HeardPeers<'_> {
+    let mut heard = HeardPeers::new();
+    let modules = node.current().into_iter().flat_map(|said| &said.snapshot.node.modules);
+    for peer in modules.flat_map(|module| &module.peers) {
+        for (_, network, arrives) in &peer.links {
+            *heard.entry(&peer.name).or_default().entry(network).or_default() |= *arrives;
+        }
+    }
+    heard
+}
+
+pub(super) fn render(l: Language, picture: &ClusterPicture) -> Markup {
+    html! {
+        section.card {
+            h2 { (words::who_hears_whom(l)) }
+            div.columns { @for node in &picture.nodes { (statement(l, picture, node)) } }
+        }
+    }
+}
+
+fn statement(l: Language, picture: &ClusterPicture, node: &NodePicture) -> Markup {
+    let heard = heard_by(node);
+    html! {
+        div.srv data-node=(node.name) {
+            h3 { (words::says(l, &node.name)) }
+            @for (peer, networks) in &heard {
+                @for (network, arrives) in networks {
+                    @if *arrives {
+                        (fact(Tone::Ok, words::heard_on(l, peer, network)))
+                    } @else {
+                        (fact(Tone::Bad, words::not_heard_on(l, peer, network)))
+                    }
+                }
+            }
+            @if let Some(said) = node.current() {
+                @if heard.is_empty() { (fact(Tone::Off, words::no_heartbeats(l))) }
+                (match said.snapshot.node.witness {
+                    Some(true) => fact(Tone::Ok, words::witness_answers(l)),
+                    Some(false) => fact(Tone::Warn, words::witness_silent(l)),
+                    None => fact(Tone::Off, words::no_witness(l)),
+                })
+                @for module in &said.snapshot.node.modules {
+                    @if let Some(progress) = module.resync { (copying(l, &module.name, progress)) }
+                    @let cause = picture.module(&module.name).map(|module| &module.verdict.cause);
+                    @if cause == Some(&VerdictCause::TwoPrimaries) {
+                        (fact(Tone::Bad, html! {
+                            (words::runs_apart(l, &module.name)) " "
+                            (moment(said.wall_ms(module.since)))
+                        }))
+                    }
+                }
+            } @else {
+                (fact(Tone::Off, words::cannot_be_asked(l)))
+                @if let Some(last) = &node.answer {
+                    @let at_ms = unix_ms(SystemTime::now() - last.confirmed.elapsed());
+                    p { (words::last_answer(l)) " " (moment(at_ms / 1_000 * 1_000)) }
+                }
+                @if let Some(why) = &node.silence { p.help lang="en" { (why) } }
+            }
+        }
+    }
+}
+
+fn copying(l: Language, module: &str, progress: ResyncProgress) -> Markup {
+    let ResyncProgress { bytes_done, bytes_total, elapsed, .. } = progress;
+    let speed = l.bytes(bytes_done / elapsed.as_secs().max(1));
+    let total = l.bytes(bytes_total.max(bytes_done));
+    fact(Tone::Warn, words::copying(l, module, l.bytes(bytes_done), total, speed))
+}

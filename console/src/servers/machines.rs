@@ -1,0 +1,104 @@
+//! Version, clock, room and certificate of each server.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use havre_runtime::events::time::date_of;
+use maud::{Markup, html};
+
+use super::{
+    facts::{DiskRoom, KnownFacts, MachineFacts},
+    words,
+};
+use crate::{
+    page::parts::{Tone, fact},
+    picture::{ClusterPicture, NodeAnswer},
+    service::now_ms,
+    words::Language,
+};
+
+/// Clocks that differ by less make no log hard to read.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
+/// A disk is nearly full when less than one of so many parts is free.
+const ROOM_PARTS: u64 = 20;
+/// As long before the end as the node's log warns.
+const CERTIFICATE_WARNING_S: u64 = 180 * 86_400;
+
+pub(super) fn render(
+    l: Language,
+    own: &str,
+    picture: &ClusterPicture,
+    known: &BTreeMap<String, KnownFacts>,
+) -> Markup {
+    let heads = [words::version(l), words::clock(l), words::room(l), words::certificate(l)];
+    html! {
+        table.stack {
+            thead { tr {
+                th scope="col" { (words::server(l)) }
+                @for head in &heads { th scope="col" { (head) } }
+            } }
+            @for node in &picture.nodes {
+                @let facts = known.get(&node.name).and_then(|known| known.facts.as_ref());
+                @let cells = [
+                    node.current().map(|said| version(l, own, said)),
+                    match node.current().and_then(|said| said.clock_offset_ms) {
+                        _ if node.name == own => Some(html! { (words::reference(l)) }),
+                        ahead_ms => ahead_ms.map(|ahead_ms| clock(l, own, ahead_ms)),
+                    },
+                    facts.and_then(|facts| rooms(l, facts)),
+                    facts.and_then(|facts| facts.certificate_end_s).map(|end| certificate(l, end)),
+                ];
+                tr data-node=(node.name) {
+                    th scope="row" { (node.name) }
+                    @for (head, cell) in heads.iter().zip(cells) {
+                        td data-l=(head) {
+                            (cell.unwrap_or_else(|| html! { span.soft { (words::not_known(l)) } }))
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn version(l: Language, own: &str, said: &NodeAnswer) -> Markup {
+    html! {
+        (said.about.version)
+        @if said.about.version != env!("CARGO_PKG_VERSION") {
+            (fact(Tone::Warn, words::other_version(l, own)))
+        }
+        div.help { (said.about.system) }
+    }
+}
+
+fn clock(l: Language, own: &str, ahead_ms: i64) -> Markup {
+    match Duration::from_millis(ahead_ms.unsigned_abs()) {
+        apart if apart < CLOCK_TOLERANCE => html! { (words::same_time(l, own)) },
+        apart if ahead_ms > 0 => fact(Tone::Warn, words::ahead(l, l.span(apart), own)),
+        apart => fact(Tone::Warn, words::behind(l, l.span(apart), own)),
+    }
+}
+
+fn rooms(l: Language, facts: &MachineFacts) -> Option<Markup> {
+    let line = |what: String, room: DiskRoom| {
+        html! {
+            div { (what) ": " (l.bytes(room.free_bytes)) }
+            @if room.free_bytes < room.total_bytes / ROOM_PARTS {
+                (fact(Tone::Warn, words::nearly_full(l)))
+            }
+        }
+    };
+    let state = facts.state?;
+    Some(html! {
+        @for (module, room) in &facts.data { (line(words::data_of(l, module), *room)) }
+        (line(words::state_and_logs(l), state))
+    })
+}
+
+fn certificate(l: Language, end_s: u64) -> Markup {
+    html! {
+        (words::until(l, date_of(end_s)))
+        @if end_s < now_ms() / 1_000 + CERTIFICATE_WARNING_S {
+            (fact(Tone::Warn, html! { (words::renew(l)) " " code { "havre cluster renew" } }))
+        }
+    }
+}

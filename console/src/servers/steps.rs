@@ -1,0 +1,103 @@
+//! What a technician does to get a server or the witness back, or to replace a server, with the
+//! names, addresses and ports of this cluster. A browser test runs the commands as they stand here.
+
+use std::collections::BTreeSet;
+
+use havre_runtime::admin::remote::ADMIN_PORT_DEFAULT;
+use maud::{Markup, html};
+
+use super::{finding::ServerFinding, words::steps as words};
+use crate::{picture::ClusterPicture, service::Console, words::Language};
+
+/// A sentence, and the commands that belong to it, to be given on one machine.
+fn step<T: AsRef<str>>(sentence: String, on: &str, lines: impl IntoIterator<Item = T>) -> Markup {
+    html! {
+        li { (sentence) @for line in lines { div { code data-on=(on) { (line.as_ref()) } } } }
+    }
+}
+
+fn addresses(console: &Console, node: &str) -> String {
+    let cluster = console.membership.config();
+    let places = cluster.lans.iter().flat_map(|lan| &lan.nodes);
+    let own = places.filter(|place| cluster.name_of(place.node) == node);
+    own.map(|place| place.addr.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFinding<'_>>) -> Markup {
+    let cluster = console.membership.config();
+    let admin_port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);
+    let service = |on: &str, unit: &str| {
+        let lines = [format!("systemctl start {unit}"), format!("journalctl -u {unit} -n 50")];
+        step(words::start_service(l), on, lines)
+    };
+    html! {
+        h2 { (words::if_silent(l)) }
+        @for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
+            details open[found.contains(&ServerFinding::Silent(node))] {
+                summary { (words::get_back(l, node)) }
+                ol.todo {
+                    li { (words::switch_on(l, addresses(console, node))) }
+                    (service(node, "havre"))
+                    li { (words::open_ports(l, cluster.port, admin_port)) }
+                    li { (words::start_applications(l, node)) }
+                }
+            }
+        }
+        @if let Some(witness) = &cluster.witness {
+            details open[found.contains(&ServerFinding::WitnessSilent)] {
+                summary { (words::get_witness_back(l)) }
+                ol.todo {
+                    li { (words::leave_servers_on(l)) }
+                    li { (words::switch_on(l, &witness.addr)) }
+                    (service("witness", "havre-witness"))
+                    li { (words::open_witness_port(l, witness.port)) }
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn replace(l: Language, console: &Console, picture: &ClusterPicture) -> Markup {
+    let own = console.own_name();
+    html! {
+        @if console.nodes().len() > 1 {
+            section.card {
+                h2 { (words::if_lost(l)) }
+                @for node in console.nodes().iter().filter(|node| *node != own) {
+                    details {
+                        summary { (words::replace(l, node)) }
+                        (replacement(l, console, picture, node))
+                    }
+                }
+                p.help { (words::replace_own(l, own)) }
+            }
+        }
+    }
+}
+
+/// The cluster's key stays, so that the witness needs no restart while one node depends on it.
+fn replacement(l: Language, console: &Console, picture: &ClusterPicture, lost: &String) -> Markup {
+    let own = console.own_name();
+    let modules = || picture.modules.iter().filter(|module| module.members.contains(lost));
+    let each =
+        |verb: &'static str| modules().map(move |one| format!("havre {verb} -m {}", one.name));
+    let restart = "systemctl restart havre";
+    html! {
+        ol.todo {
+            li { (words::retire(l, lost)) }
+            li { (words::prepare(l, addresses(console, lost))) }
+            (step(words::new_certificates(l, own), own, ["havre cluster renew", restart]))
+            @for node in console.nodes().iter().filter(|node| *node != own) {
+                @let bundle = format!("havre-{node}.bundle");
+                @let join = format!("havre cluster join {bundle}");
+                (step(words::join(l, &bundle, node), node, [&join, "systemctl enable havre", restart]))
+            }
+            @if modules().next().is_some() {
+                (step(words::send_settings(l, own), own, each("module config")))
+                (step(words::copy_data(l, lost), lost, each("start")))
+            }
+            (step(words::finish(l, own), own, ["havre cluster renew --finish"]))
+            li { (words::shut_out(l)) " " code { "havre cluster renew --keys" } }
+        }
+    }
+}

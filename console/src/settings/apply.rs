@@ -1,0 +1,168 @@
+//! Carries a change out: claim, stop if needed, distribute, start again, note who did it.
+
+use std::{sync::Arc, time::Duration};
+
+use havre_core::{effect::ModuleOrder, status::State};
+use havre_runtime::admin::{
+    api::Caller,
+    distribution::{DistributionReport, PackageDistribution},
+};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use super::{
+    claim::HeldClaims,
+    draft::{DraftEdit, SettingsDraft},
+    plan::{ChangeConsent, ChangePlan},
+    refusal::SettingsRefusal,
+    stored::{LastChange, SettingsVersion},
+};
+use crate::{
+    orders,
+    service::{Console, now_ms},
+    words::Language,
+};
+
+/// More than a stop script and its forced repetition may take by default.
+const STOP_LIMIT: Duration = Duration::from_mins(11);
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct AppliedSettings {
+    pub(super) version: SettingsVersion,
+    /// The nodes on which the settings are in force.
+    pub(super) nodes: Vec<String>,
+    /// What failed afterwards, each led by its node: applying there, a script, or the start.
+    pub(super) problems: Vec<String>,
+}
+
+/// Runs to its end even if the caller goes away: an application that was stopped must be started.
+pub(super) async fn run(
+    console: Arc<Console>,
+    caller: Caller,
+    module: String,
+    (draft, consent): (SettingsDraft, ChangeConsent),
+) -> Result<AppliedSettings, SettingsRefusal> {
+    tokio::spawn(async move {
+        let verb = if matches!(draft.edit, DraftEdit::Restore(_)) { "restore" } else { "config" };
+        let plan = ChangePlan::of(&console, &module, draft).await?;
+        let nodes = plan.nodes(&console, consent);
+        let change = Change { console: &console, caller: &caller, plan, nodes, consent };
+        let mut claims = HeldClaims::new(&console, &caller, &module);
+        let done = change.claim_and_apply(&mut claims).await;
+        claims.release().await;
+        change.record(verb, &done).await;
+        done
+    })
+    .await?
+}
+
+struct Change<'a> {
+    console: &'a Console,
+    caller: &'a Caller,
+    plan: ChangePlan,
+    nodes: Vec<String>,
+    consent: ChangeConsent,
+}
+
+impl Change<'_> {
+    async fn claim_and_apply<'a>(
+        &'a self,
+        claims: &mut HeldClaims<'a>,
+    ) -> Result<AppliedSettings, SettingsRefusal> {
+        self.plan.allowed(self.console, self.consent)?;
+        let mut differing = None;
+        for node in &self.nodes {
+            if claims.take(node).await?.is_some_and(|version| version != self.plan.base) {
+                if node == self.console.own_name() {
+                    return Err(SettingsRefusal::Outdated);
+                }
+                differing = Some(node);
+            }
+        }
+        if let Some(node) = differing.filter(|_| !self.consent.overwrite) {
+            return Err(SettingsRefusal::Differs(node.clone()));
+        }
+        tokio::select! {
+            done = self.apply() => done,
+            never = claims.renew() => match never {},
+        }
+    }
+
+    async fn apply(&self) -> Result<AppliedSettings, SettingsRefusal> {
+        let package = self.plan.package.clone();
+        let pack = move || package.to_zip().map(|bytes| (bytes, SettingsVersion::of(&package)));
+        let (bytes, version) = tokio::task::spawn_blocking(pack).await??;
+        let mut stopped = self.plan.to_stop(self.console, self.consent);
+        stopped.retain(|_| self.consent.stop);
+        let report = self.stop_and_distribute(&stopped, &bytes).await;
+        // Also after a refusal: then it goes on with the settings that it had.
+        let not_started = self.give(ModuleOrder::Start, &stopped).await;
+        let DistributionReport { configured, left_behind } = report?;
+        let scripts = (configured.iter())
+            .filter_map(|one| Some(format!("{}: {}", one.node, one.scripts.complaint()?)));
+        let problems =
+            left_behind.iter().map(ToString::to_string).chain(scripts).chain(not_started);
+        let nodes = configured.iter().map(|one| one.node.clone()).collect();
+        Ok(AppliedSettings { version, nodes, problems: problems.collect() })
+    }
+
+    async fn stop_and_distribute(
+        &self,
+        to_stop: &[String],
+        package: &[u8],
+    ) -> Result<DistributionReport, SettingsRefusal> {
+        let refused = self.give(ModuleOrder::Stop, to_stop).await;
+        if !refused.is_empty() {
+            return Err(SettingsRefusal::Failed(refused.join("\n")));
+        }
+        for node in to_stop {
+            let stopped = timeout(STOP_LIMIT, self.until_stopped(node)).await;
+            stopped.map_err(|_| SettingsRefusal::DoesNotStop(node.clone()))?;
+        }
+        let nodes = self.nodes.iter().map(|node| (node.clone(), self.console.client(node)));
+        let (module, id, nodes) =
+            (&self.plan.module, self.plan.stored.id, nodes.collect::<Vec<_>>());
+        let done = PackageDistribution { module, id, package, nodes: &nodes }.run().await;
+        done.map_err(|refused| SettingsRefusal::Objections(refused.0))
+    }
+
+    /// Also ends if the node is silent; the distribution then names it.
+    async fn until_stopped(&self, node: &str) {
+        while let Ok(said) = self.console.client(node).status().await {
+            let status = said.node.modules.iter().find(|one| one.name == self.plan.module);
+            if status.is_none_or(|status| status.state == State::Stop) {
+                return;
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Returns the refusals.
+    async fn give(&self, order: ModuleOrder, nodes: &[String]) -> Vec<String> {
+        if nodes.is_empty() {
+            return Vec::new();
+        }
+        let all = orders::give(self.console, self.caller, &self.plan.module, order, nodes).await;
+        all.into_iter().filter_map(|one| Some(format!("{}: {}", one.node, one.error?))).collect()
+    }
+
+    async fn record(&self, verb: &str, done: &Result<AppliedSettings, SettingsRefusal>) {
+        let (module, local) = (&self.plan.module, if self.consent.local { " --local" } else { "" });
+        let outcome = match done {
+            Ok(applied) if applied.nodes == self.nodes => "accepted".to_owned(),
+            Ok(applied) => format!("applied only on {}", applied.nodes.join(", ")),
+            Err(refusal) => refusal.sentence(Language::En),
+        };
+        self.console.note(self.caller, &format!("module {verb} -m {module}{local}"), &outcome);
+        let by = self.caller.0.split(',').next().unwrap_or_default().to_owned();
+        let change = LastChange { by, at_ms: now_ms() };
+        if done.is_ok()
+            && let Err(error) = self.console.shared.set(&LastChange::key(module), &change).await
+        {
+            warn!(module, %error, "the author of the settings is in the command log only");
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! One change of a module's settings at a time, in the whole cluster.
+//!
+//! Who applies settings first claims the module on each node, in the order of `cluster.xml`, so that
+//! of two people exactly one gets through. A claim that is not renewed ends by itself: its holder
+//! may have died.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use axum::{
+    Json,
+    extract::{Path, State},
+    http::StatusCode,
+    routing::post,
+};
+use futures_util::future::join_all;
+use havre_core::wire::frame::MODULES_MAX;
+use havre_runtime::{
+    admin::{
+        api::{Caller, RefusedRequest},
+        client::ClientError,
+        distribution::NodeObjection,
+    },
+    cluster::random,
+    store::{create_private_dir, write_private},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    refusal::SettingsRefusal,
+    stored::{SettingsVersion, StoredSettings, on_disk},
+};
+use crate::{
+    routes::{Operation, RouteTable},
+    service::{Console, ConsoleState},
+};
+
+const LIFETIME: Duration = Duration::from_secs(30);
+/// Pause between renewals, and the longest wait for one.
+const RENEWAL: Duration = Duration::from_secs(5);
+
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+struct ClaimHolder {
+    by: String,
+    /// Tells two changes of one person apart.
+    number: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum ClaimStep {
+    Take,
+    Renew,
+    Release,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct ClaimRequest {
+    holder: ClaimHolder,
+    step: ClaimStep,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum ClaimAnswer {
+    /// When it is taken: the version that the node runs, if it has the module.
+    Granted(Option<SettingsVersion>),
+    HeldBy(String),
+}
+
+/// The claims on this node with their ends, by module.
+#[derive(Default)]
+pub(crate) struct SettingsClaims(Mutex<BTreeMap<String, (ClaimHolder, Instant)>>);
+
+impl SettingsClaims {
+    fn decide(&self, module: &str, request: &ClaimRequest, now: Instant) -> ClaimAnswer {
+        let mut claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        claims.retain(|_, (_, end)| *end > now);
+        let in_the_way = claims.get(module).or_else(|| claims.values().nth(MODULES_MAX));
+        if let Some((other, _)) = in_the_way.filter(|(holder, _)| *holder != request.holder) {
+            return ClaimAnswer::HeldBy(other.by.clone());
+        }
+        // A renewal that arrives after the release must not claim anew.
+        let renewed = claims.remove(module).is_some() && request.step == ClaimStep::Renew;
+        if renewed || request.step == ClaimStep::Take {
+            claims.insert(module.to_owned(), (request.holder.clone(), now + LIFETIME));
+        }
+        ClaimAnswer::Granted(None)
+    }
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let summary = "Reserves the settings of a module on this node for one change.";
+    let operation = Operation::post("/api/v1/settings/{name}/claim", summary);
+    table.interface(operation.takes::<ClaimRequest>().answers::<ClaimAnswer>(), post(answer));
+}
+
+async fn answer(
+    State(console): ConsoleState,
+    Path(module): Path<String>,
+    Json(request): Json<ClaimRequest>,
+) -> Result<Json<ClaimAnswer>, RefusedRequest> {
+    Ok(Json(match console.claims.decide(&module, &request, Instant::now()) {
+        ClaimAnswer::Granted(_) if request.step == ClaimStep::Take => {
+            ClaimAnswer::Granted(prepare(&console, &module).await?)
+        }
+        answer => answer,
+    }))
+}
+
+/// Saves what was edited in the installed folder, which applying replaces; returns what runs.
+async fn prepare(
+    console: &Console,
+    module: &str,
+) -> Result<Option<SettingsVersion>, SettingsRefusal> {
+    let backups = console.state_dir().join("backup");
+    on_disk(console, module, move |folders, module, _| {
+        let stored = match StoredSettings::read(folders, module) {
+            Err(SettingsRefusal::Unknown(_)) => None,
+            stored => Some(stored?),
+        };
+        if stored.as_ref().is_none_or(|stored| stored.edited_on_disk)
+            && let Ok((_, edited)) = folders.pack(module)
+        {
+            let name = format!("{module}_edited_{}.safe", SettingsVersion::of(&edited).0);
+            create_private_dir(&backups)?;
+            write_private(&backups.join(name), &edited.to_zip()?)?;
+        }
+        Ok(stored.map(|stored| stored.version))
+    })
+    .await
+}
+
+/// The claims of one change.
+pub(super) struct HeldClaims<'a> {
+    console: &'a Console,
+    path: String,
+    holder: ClaimHolder,
+    nodes: Vec<&'a str>,
+}
+
+impl<'a> HeldClaims<'a> {
+    pub(super) fn new(console: &'a Console, caller: &Caller, module: &str) -> Self {
+        let number = u32::from_be_bytes(random().unwrap_or_default());
+        let holder = ClaimHolder { by: caller.0.clone(), number };
+        Self {
+            console,
+            path: format!("/api/v1/settings/{module}/claim"),
+            holder,
+            nodes: Vec::new(),
+        }
+    }
+
+    /// Returns the version that the node runs, if it has the module and its release tells.
+    pub(super) async fn take(
+        &mut self,
+        node: &'a str,
+    ) -> Result<Option<SettingsVersion>, SettingsRefusal> {
+        self.nodes.push(node);
+        match self.ask(node, ClaimStep::Take).await {
+            Ok(ClaimAnswer::Granted(version)) => Ok(version),
+            Ok(ClaimAnswer::HeldBy(by)) => Err(SettingsRefusal::Claimed(by)),
+            // A release without claims has no console either, so nobody competes from there.
+            Err(ClientError::Unusable(why)) if why == StatusCode::NOT_FOUND.to_string() => Ok(None),
+            Err(error) => {
+                let objection = NodeObjection { node: node.to_owned(), cause: error.into() };
+                Err(SettingsRefusal::Objections(vec![objection]))
+            }
+        }
+    }
+
+    pub(super) async fn renew(&self) -> Infallible {
+        loop {
+            sleep(RENEWAL).await;
+            self.tell_all(ClaimStep::Renew).await;
+        }
+    }
+
+    pub(super) async fn release(self) {
+        self.tell_all(ClaimStep::Release).await;
+    }
+
+    async fn tell_all(&self, step: ClaimStep) {
+        join_all(self.nodes.iter().map(|node| timeout(RENEWAL, self.ask(node, step)))).await;
+    }
+
+    async fn ask(&self, node: &str, step: ClaimStep) -> Result<ClaimAnswer, ClientError> {
+        let request = ClaimRequest { holder: self.holder.clone(), step };
+        self.console.client(node).post(&self.path, &request).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClaimStep::*, *};
+
+    #[test]
+    fn a_claim_keeps_others_out_until_it_is_released_or_no_longer_renewed() {
+        let (claims, start) = (SettingsClaims::default(), Instant::now());
+        let granted = |by: &str, step, second| {
+            let request = ClaimRequest { holder: ClaimHolder { by: by.into(), number: 1 }, step };
+            let now = start + Duration::from_secs(second);
+            claims.decide("db", &request, now) == ClaimAnswer::Granted(None)
+        };
+        assert!(granted("anna", Take, 0) && !granted("paul", Release, 1));
+        assert!(granted("anna", Renew, 20) && !granted("paul", Take, 49));
+        assert!(granted("paul", Take, 50) && granted("paul", Release, 51));
+        granted("paul", Renew, 52);
+        assert!(granted("anna", Take, 53));
+    }
+}

@@ -1,0 +1,229 @@
+//! The page on which a module's settings are edited: as a form, as a file, script by script, or by
+//! choosing an earlier version. `assets/settings.js` keeps its drafts and marks its lines.
+
+use axum::{
+    extract::{Path, Query},
+    http::HeaderMap,
+    response::{IntoResponse, Response},
+};
+use havre_core::verdict::VerdictCause;
+use havre_runtime::{
+    admin::client::escaped, events::time::ms_of_stamp, modules::KEPT, package::CONFIGURATION,
+};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{
+    draft::{SCRIPTS, as_typed, editable},
+    form, path_of, plan,
+    refusal::SettingsRefusal,
+    stored::{LastChange, StoredSettings, text_of},
+    words,
+};
+use crate::{
+    access,
+    page::{
+        self, Screen,
+        answer::not_found,
+        parts::{Tone, moment, note},
+    },
+    picture::{ClusterPicture, ModulePicture},
+    visit::{AccountRole, Visit},
+    words::Language,
+};
+
+#[derive(Clone, Copy, PartialEq, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum EditorView {
+    #[default]
+    Form,
+    File,
+    Scripts,
+    Versions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct EditorQuery {
+    view: EditorView,
+    script: Option<String>,
+    /// The version that has just been applied.
+    applied: Option<String>,
+}
+
+pub(super) async fn show(
+    visit: Visit,
+    Path(name): Path<String>,
+    Query(query): Query<EditorQuery>,
+    headers: HeaderMap,
+) -> Response {
+    let (l, picture) = (visit.language, visit.console.picture());
+    let Some(module) = picture.module(&name) else { return not_found(&visit, &name) };
+    let body = if !visit.may(AccountRole::Admin) {
+        note(Tone::Off, words::admins_only(l))
+    } else if headers.contains_key("havre-refresh") {
+        // An open page takes only the regions, which need no disk.
+        html! {}
+    } else {
+        match StoredSettings::of(&visit.console, &name).await {
+            Ok(stored) => editor(l, &name, &stored, &query),
+            Err(SettingsRefusal::Unknown(_)) => elsewhere(&visit, module),
+            Err(refusal) => note(Tone::Bad, refusal.told(l)),
+        }
+    };
+    let title = words::title(l, &name);
+    let content = html! {
+        h1 { (title) }
+        div #standing .stacked data-region {
+            (last_change(&visit, &name))
+            (standing(l, &picture, module))
+        }
+        (body)
+    };
+    page::whole(&visit, Screen::Settings, &title, content).into_response()
+}
+
+pub(super) fn last_change(visit: &Visit, module: &str) -> Markup {
+    html! {
+        @if let Some(LastChange { by, at_ms }) = visit.console.shared.get(&LastChange::key(module)) {
+            p.soft { (words::last_change(visit.language, by)) " " (moment(at_ms)) }
+        }
+    }
+}
+
+/// What the state of the module means for changes.
+fn standing(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    html! {
+        @if plan::is_split(picture, &module.name) {
+            div #read-only { (note(Tone::Bad, words::split_brain(l))) }
+        } @else if let Some(node) = plan::first_silent(picture, &module.members) {
+            (note(Tone::Warn, words::silent(l, node)))
+        } @else if plan::is_copying(picture, &module.name) {
+            (note(Tone::Warn, words::copying(l)))
+        } @else if module.verdict.cause == VerdictCause::AllStopped {
+            (note(Tone::Off, words::all_stopped(l)))
+        }
+    }
+}
+
+fn elsewhere(visit: &Visit, module: &ModulePicture) -> Markup {
+    let (l, console) = (visit.language, &visit.console);
+    html! {
+        p { (words::not_here(l, console.own_name())) }
+        div.acts {
+            @for node in module.members.iter().filter(|node| *node != console.own_name()) {
+                a.btn href={ (access::url_of(console, node)) (path_of(&module.name)) } {
+                    (page::words::go_on_at(l, node))
+                }
+            }
+        }
+    }
+}
+
+fn editor(l: Language, module: &str, stored: &StoredSettings, query: &EditorQuery) -> Markup {
+    let names = stored.package.files.keys().filter_map(|path| path.strip_prefix(SCRIPTS));
+    let names: Vec<&str> = names.collect();
+    let script = query.script.as_deref().or(names.first().copied());
+    let views = [
+        (EditorView::Form, "form", words::form(l)),
+        (EditorView::File, "file", words::file(l)),
+        (EditorView::Scripts, "scripts", words::scripts(l)),
+        (EditorView::Versions, "versions", words::versions(l, stored.earlier.len())),
+    ];
+    let (part, fields) = match (query.view, script) {
+        (EditorView::Form, _) => {
+            let text = text_of(&stored.package, CONFIGURATION).unwrap_or_default();
+            ("form".to_owned(), form::render(l, text))
+        }
+        (EditorView::File, _) => file(l, stored, CONFIGURATION.to_owned()),
+        (EditorView::Scripts, Some(name)) => file(l, stored, format!("{SCRIPTS}{name}")),
+        (EditorView::Scripts, None) => Default::default(),
+        (EditorView::Versions, _) => ("versions".to_owned(), versions(l, &stored.earlier)),
+    };
+    let path = path_of(module);
+    html! {
+        @if query.applied.as_ref() == Some(&stored.version.0) {
+            div #applied { (note(Tone::Ok, words::applied(l))) }
+        }
+        @if stored.edited_on_disk { (note(Tone::Warn, words::edited_on_disk(l))) }
+        div.acts.tight {
+            @for (view, word, label) in views {
+                @let current = (view == query.view).then_some("true");
+                a.btn href={ "?view=" (word) } aria-current=[current] { (label) }
+            }
+            a href={ "/api/v1/settings/" (module) "/package" } download { (words::download(l)) }
+        }
+        @if query.view == EditorView::Scripts { (scripts(l, &names, script)) }
+        form #settings .stacked method="post" action=(path) data-check={ (path) "/review" }
+            data-into="review" data-part=(part) autocomplete="off" spellcheck="false" {
+            // Enter in a field presses the first button, which must not be one that stops.
+            button hidden disabled {}
+            input type="hidden" name="base" value=(stored.version.0);
+            fieldset { (fields) }
+            div #review .stacked aria-live="polite" {}
+            div.answer {}
+        }
+    }
+}
+
+fn file(l: Language, stored: &StoredSettings, path: String) -> (String, Markup) {
+    let markup = match editable(&stored.package, &path) {
+        Ok(text) => html! {
+            input type="hidden" name="path" value=(path);
+            label for="text" { (path) }
+            div.editor.mono {
+                div #lines aria-hidden="true" {}
+                // Browsers drop a line end that follows the tag.
+                textarea #text name="text" rows="16" wrap="off" autocapitalize="off" {
+                    "\n" (as_typed(text))
+                }
+            }
+        },
+        Err(refusal) => note(Tone::Off, refusal.sentence(l)),
+    };
+    (path, markup)
+}
+
+fn scripts(l: Language, names: &[&str], open: Option<&str>) -> Markup {
+    html! {
+        section.card {
+            p { (words::about_scripts(l)) }
+            div.acts.tight {
+                @for name in names {
+                    a.btn.mono href={ "?view=scripts&script=" (escaped(name)) }
+                        aria-current=[(open == Some(name)).then_some("true")] { (name) }
+                }
+            }
+            details {
+                summary { (words::new_script(l)) }
+                form.stacked {
+                    input type="hidden" name="view" value="scripts";
+                    label { (words::script_name(l)) input name="script" required; }
+                    div.acts { button { (words::write_it(l)) } }
+                }
+            }
+        }
+    }
+}
+
+fn versions(l: Language, labels: &[String]) -> Markup {
+    let replaced_ms = |label: &str| {
+        let (date, time) = label.split_once('_')?;
+        ms_of_stamp(&format!("{date} {}.000", time.replace('-', ":")))
+    };
+    html! {
+        section.card {
+            p { (words::about_versions(l, KEPT)) }
+            @if labels.is_empty() { p.soft { (words::no_versions(l)) } }
+            @for label in labels {
+                label.choice {
+                    input type="radio" name="restore" value=(label);
+                    span {
+                        (words::in_force_until(l)) " "
+                        @if let Some(ms) = replaced_ms(label) { (moment(ms)) } @else { (label) }
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The settings that matter most, as a form. Kinds, ranges and defaults come from the schema; only
+//! values that were changed are written back, each into its place in the text.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use havre_core::config::{
+    edit::{self, WrittenElement},
+    error::TextPosition,
+    schema::{AttributePresence, AttributeSpec, ValueKind},
+    time::DurationText,
+};
+use maud::{Markup, html};
+
+use super::{refusal::SettingsRefusal, words::labels};
+use crate::words::Language;
+
+type Label = fn(Language) -> String;
+/// Element, attribute and label. Those without a label are called by their names.
+type Offer = (&'static str, &'static str, Option<Label>);
+
+/// Before a key: the hidden field with the value that the page came with.
+const WAS: &str = "was.";
+
+#[rustfmt::skip]
+const GROUPS: [(Label, &[Offer]); 4] = [
+    (labels::address_and_data, &[
+        ("virtual_addr", "addr", Some(labels::address)),
+        ("rule", "port", Some(labels::shared_port)),
+        ("host", "power", Some(labels::weight)),
+        ("replicated", "dir", Some(labels::folder)),
+        ("rfs", "async", Some(labels::write_waits)),
+        ("rfs", "reiallowedbw", Some(labels::copy_speed)),
+    ]),
+    (labels::failures, &[
+        ("heart", "timeout", Some(labels::timeout)),
+        ("heart", "pulse", Some(labels::pulse)),
+        ("farm", "pulse", Some(labels::pulse)),
+        ("service", "failover", Some(labels::failover)),
+        ("service", "maxloop", Some(labels::repairs)),
+        ("service", "loop_interval", Some(labels::repairs_within)),
+    ]),
+    (labels::start_and_stop, &[
+        ("service", "boot", Some(labels::boot)),
+        ("service", "onstartfailure", Some(labels::start_failure)),
+        ("user", "nicestoptimeout", Some(labels::stop_limit)),
+    ]),
+    (labels::values, &[("var", "value", None), ("macro", "value", None)]),
+];
+
+pub(super) struct FormField {
+    /// Names the same place in later versions of the text, too.
+    pub(super) key: String,
+    /// Where findings about it point.
+    pub(super) position: Option<TextPosition>,
+    group: usize,
+    label: Option<Label>,
+    name: Option<String>,
+    spec: &'static AttributeSpec,
+    /// Where the value stands: at the attribute, or at the macro that is all of the attribute.
+    home: (WrittenElement, &'static str),
+}
+
+/// The label of a setting, if the form has one.
+pub(super) fn label_of(l: Language, element: &str, attribute: &str) -> Option<String> {
+    let mut offers = GROUPS.iter().flat_map(|(_, offers)| *offers);
+    Some(offers.find(|offer| (offer.0, offer.1) == (element, attribute))?.2?(l))
+}
+
+pub(super) fn fields(text: &str) -> Vec<FormField> {
+    let elements = edit::elements(text).unwrap_or_default();
+    let named = |name| elements.iter().filter(move |element| element.spec.name == name);
+    let macros: BTreeMap<_, _> = named("macro").map(|one| (one.value("name"), one)).collect();
+    let is_mirror = named("heart").next().is_some();
+    let (mut found, mut homes, mut counts) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+    for (group, (_, offers)) in GROUPS.iter().enumerate() {
+        for &(kind, attribute, label) in offers.iter().filter(|o| is_mirror || o.1 != "failover") {
+            for element in named(kind) {
+                let Some(spec) = element.spec.attribute(attribute) else { continue };
+                let used = || element.value(attribute)?.strip_prefix('%')?.strip_suffix('%');
+                let home = used().and_then(|name| macros.get(&Some(name)));
+                let home = home.map_or((element, attribute), |home| (*home, "value"));
+                let name = element.value("name");
+                let count = counts.entry((kind, name, attribute)).or_insert(0);
+                *count += 1;
+                // A field of one line would lose the line ends of a value.
+                if home.0.value(home.1).is_some_and(|value| value.contains(char::is_control))
+                    || home.0.position(home.1).is_some_and(|at| !homes.insert(at))
+                {
+                    continue;
+                }
+                found.push(FormField {
+                    key: format!("{kind}-{}-{count}", name.unwrap_or(attribute)),
+                    position: element.position(attribute),
+                    name: name.map(str::to_owned),
+                    home: (home.0.clone(), home.1),
+                    group,
+                    label,
+                    spec,
+                });
+            }
+        }
+    }
+    found
+}
+
+/// The posted fields that have another value than they came with.
+pub(super) fn changed(posted: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let differs = |(key, was): (&String, &String)| {
+        let (key, value) = posted.get_key_value(key.strip_prefix(WAS)?)?;
+        (value != was).then(|| (key.clone(), value.clone()))
+    };
+    posted.iter().filter_map(differs).collect()
+}
+
+/// The text with these values. An empty one gives a setting its default back.
+pub(super) fn written(
+    text: &str,
+    values: &BTreeMap<String, String>,
+) -> Result<String, SettingsRefusal> {
+    values.iter().try_fold(text.to_owned(), |text, (key, value)| {
+        // Each change moves the places behind it.
+        let field = fields(&text).into_iter().find(|field| field.key == *key);
+        let written = field.and_then(|FormField { home: (element, attribute), .. }| {
+            let needed = element.spec.attribute(attribute)?.presence == AttributePresence::Required;
+            element.with(&text, attribute, (needed || !value.is_empty()).then_some(value))
+        });
+        written.ok_or_else(|| SettingsRefusal::Unknown(key.clone()))
+    })
+}
+
+pub(super) fn render(l: Language, text: &str) -> Markup {
+    html! {
+        @for group in fields(text).chunk_by(|one, next| one.group == next.group) {
+            section.card {
+                h2 { (GROUPS[group[0].group].0(l)) }
+                div.fields { @for field in group { (field.render(l)) } }
+            }
+        }
+    }
+}
+
+impl FormField {
+    pub(super) fn label(&self, l: Language) -> String {
+        let parts = self.label.map(|label| label(l)).into_iter().chain(self.name.clone());
+        parts.collect::<Vec<_>>().join(": ")
+    }
+
+    fn render(&self, l: Language) -> Markup {
+        let default = match self.spec.presence {
+            AttributePresence::Default(value) => value,
+            _ => "",
+        };
+        let value = self.home.0.value(self.home.1).unwrap_or(default);
+        let choices = match self.spec.kind {
+            ValueKind::OnOff => &["on", "off"],
+            ValueKind::Choice(choices) => choices,
+            _ => &[],
+        };
+        html! {
+            input type="hidden" name={ (WAS) (self.key) } value=(value);
+            label {
+                (self.label(l))
+                @if choices.contains(&value) {
+                    select id=(self.key) name=(self.key) {
+                        @for choice in choices {
+                            option value=(choice) selected[*choice == value] {
+                                (labels::of_choice(l, self.spec.name, choice))
+                            }
+                        }
+                    }
+                } @else {
+                    input id=(self.key) name=(self.key) value=(value) placeholder=(default);
+                }
+                @if let ValueKind::Time(unit, least, most) = self.spec.kind {
+                    @let (least, most) = (DurationText(least), DurationText(most));
+                    span.help { (labels::time_range(l, least, most, unit.suffix())) }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POSTGRESQL: &str = include_str!("../../../modules/postgresql/conf/userconfig.xml");
+
+    #[test]
+    fn values_go_into_their_macros_and_the_rest_of_the_text_stays() {
+        let values = [
+            ("virtual_addr-addr-1", "10.0.0.9"),
+            ("heart-timeout-1", "8s"),
+            ("service-boot-1", ""),
+        ];
+        let values = values.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let expected = (POSTGRESQL.replace("VIRTUAL_IP_TO_BE_DEFINED", "10.0.0.9"))
+            .replace("<heart>", "<heart timeout=\"8s\">")
+            .replace(" boot=\"auto\"", "");
+        assert_eq!(written(POSTGRESQL, &values).expect("known fields"), expected);
+    }
+
+    #[test]
+    fn a_macro_has_one_field_however_often_it_is_used() {
+        let names: Vec<_> = fields(POSTGRESQL).into_iter().filter_map(|one| one.name).collect();
+        assert_eq!(names, ["PGPORT", "PGBIN", "PGCONF", "VERSION"]);
+    }
+}

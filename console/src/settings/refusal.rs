@@ -1,0 +1,103 @@
+//! Why settings stay as they are.
+
+use std::io;
+
+use axum::http::StatusCode;
+use havre_core::config::error::ConfigErrors;
+use havre_runtime::{
+    admin::{api::RefusedRequest, distribution::NodeObjection},
+    modules::ModuleError,
+};
+use tokio::task::JoinError;
+
+use super::words;
+use crate::{page, words::Language};
+
+#[derive(Debug)]
+pub(super) enum SettingsRefusal {
+    /// This node has no module, earlier version or field of that name.
+    Unknown(String),
+    NotEditable(String),
+    Errors(ConfigErrors),
+    /// The draft was made on another version than the one that runs.
+    Outdated,
+    /// That caller is applying settings right now.
+    Claimed(String),
+    /// That node runs other settings than this one.
+    Differs(String),
+    /// That node would be a member no longer.
+    DropsMember(String),
+    Silent(String),
+    SplitBrain,
+    Copying,
+    NeedsStop,
+    DoesNotStop(String),
+    Objections(Vec<NodeObjection>),
+    /// The text of the operating system, or of the module's folders.
+    Failed(String),
+}
+
+impl SettingsRefusal {
+    /// Quotes no value of the settings, so that it may stand in the command log.
+    pub(super) fn sentence(&self, l: Language) -> String {
+        match self {
+            Self::Unknown(name) => page::words::not_found(l, name),
+            Self::NotEditable(path) => words::not_editable(l, path),
+            Self::Errors(_) => words::correct_first(l),
+            Self::Outdated => words::outdated(l),
+            Self::Claimed(by) => words::claimed(l, by),
+            Self::Differs(node) => words::differs(l, node),
+            Self::DropsMember(node) => words::drops_member(l, node),
+            Self::Silent(node) => words::silent(l, node),
+            Self::SplitBrain => words::split_brain(l),
+            Self::Copying => words::copying(l),
+            Self::NeedsStop => words::needs_stop(l),
+            Self::DoesNotStop(node) => words::does_not_stop(l, node),
+            Self::Objections(_) => words::objections(l),
+            Self::Failed(_) => words::failed(l),
+        }
+    }
+
+    /// The sentence, and below it what parser, nodes or system said.
+    pub(super) fn told(&self, l: Language) -> String {
+        let details = match self {
+            Self::Errors(errors) => format!("\n{errors}"),
+            Self::Objections(objections) => NodeObjection::list(objections),
+            Self::Failed(error) => format!("\n{error}"),
+            _ => String::new(),
+        };
+        self.sentence(l) + &details
+    }
+
+    pub(super) const fn status(&self) -> StatusCode {
+        match self {
+            Self::Unknown(_) => StatusCode::NOT_FOUND,
+            Self::NotEditable(_) | Self::Errors(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            _ => StatusCode::CONFLICT,
+        }
+    }
+}
+
+impl From<SettingsRefusal> for RefusedRequest {
+    fn from(refusal: SettingsRefusal) -> Self {
+        Self(refusal.status(), refusal.told(Language::En))
+    }
+}
+
+impl From<ModuleError> for SettingsRefusal {
+    fn from(error: ModuleError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<io::Error> for SettingsRefusal {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<JoinError> for SettingsRefusal {
+    fn from(error: JoinError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}

@@ -1,0 +1,98 @@
+//! The settings that this node runs, and their version.
+
+use std::collections::BTreeMap;
+
+use havre_core::{
+    config::{cluster::ClusterConfig, text::TEXT_BYTES_MAX},
+    ids::ModuleId,
+};
+use havre_runtime::{modules::ModuleFolders, package::Package};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::refusal::SettingsRefusal;
+use crate::service::Console;
+
+/// Digest of all files of a module, comments and scripts included.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(super) struct SettingsVersion(pub(super) String);
+
+impl SettingsVersion {
+    pub(super) fn of(package: &Package) -> Self {
+        let mut digest = blake3::Hasher::new();
+        for (path, file) in &package.files {
+            digest.update(blake3::hash(path.as_bytes()).as_bytes());
+            digest.update(blake3::hash(&file.bytes).as_bytes());
+        }
+        Self(digest.finalize().to_hex()[..16].to_owned())
+    }
+}
+
+/// The last change that was made through a console; every node knows it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LastChange {
+    pub(super) by: String,
+    pub(super) at_ms: u64,
+}
+
+impl LastChange {
+    pub(super) fn key(module: &str) -> String {
+        format!("settings/{module}")
+    }
+}
+
+pub(super) struct StoredSettings {
+    pub(super) id: ModuleId,
+    pub(super) package: Package,
+    pub(super) version: SettingsVersion,
+    /// Labels of the earlier versions, newest first.
+    pub(super) earlier: Vec<String>,
+    /// Whether somebody has edited the installed folder and not applied it.
+    pub(super) edited_on_disk: bool,
+}
+
+impl StoredSettings {
+    pub(super) async fn of(console: &Console, module: &str) -> Result<Self, SettingsRefusal> {
+        on_disk(console, module, |folders, module, _| Self::read(folders, module)).await
+    }
+
+    pub(super) fn read(folders: &ModuleFolders, module: &str) -> Result<Self, SettingsRefusal> {
+        let found = folders.pack_active(module)?;
+        let (id, package) = found.ok_or_else(|| SettingsRefusal::Unknown(module.to_owned()))?;
+        Ok(Self {
+            id,
+            version: SettingsVersion::of(&package),
+            package,
+            earlier: folders.earlier(module)?.into_iter().map(|kept| kept.label).collect(),
+            // An installed folder that cannot be read is replaced by the next change.
+            edited_on_disk: folders.differs(module).unwrap_or(false),
+        })
+    }
+
+    /// Every file, with its text if it can be edited.
+    pub(super) fn texts(&self) -> BTreeMap<String, Option<String>> {
+        let text = |path: &String| (path.clone(), text_of(&self.package, path).map(str::to_owned));
+        self.package.files.keys().map(text).collect()
+    }
+}
+
+/// The text of a file; empty if there is no such file, `None` if a browser would damage it.
+pub(super) fn text_of<'a>(package: &'a Package, path: &str) -> Option<&'a str> {
+    let bytes = package.files.get(path).map_or(&[][..], |file| &file.bytes);
+    str::from_utf8(bytes).ok().filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'))
+}
+
+/// Works with the folders of a module on a thread that may block.
+pub(super) async fn on_disk<T, W>(
+    console: &Console,
+    module: &str,
+    work: W,
+) -> Result<T, SettingsRefusal>
+where
+    T: Send + 'static,
+    W: FnOnce(&ModuleFolders, &str, &ClusterConfig) -> Result<T, SettingsRefusal> + Send + 'static,
+{
+    let (folders, module) = (ModuleFolders::of(console.state_dir()), module.to_owned());
+    let cluster = console.membership.config().clone();
+    tokio::task::spawn_blocking(move || work(&folders, &module, &cluster)).await?
+}
