@@ -19,6 +19,7 @@
 
 mod access;
 mod commands;
+mod history;
 mod live;
 mod orders;
 mod overview;

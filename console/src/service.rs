@@ -28,6 +28,7 @@ pub(crate) struct Console {
     pub(crate) claims: crate::settings::claim::SettingsClaims,
     pub(crate) shared: SharedSettings,
     pub(crate) access: crate::access::AccessState,
+    pub(crate) history: crate::history::HistoryState,
 }
 
 /// The first parameter of a handler: `State(console): ConsoleState`.
@@ -45,6 +46,7 @@ pub fn start(context: ConsoleContext) -> Result<RunningConsole> {
         claims: Default::default(),
         pictures: watch::Sender::default(),
         access: Default::default(),
+        history: Default::default(),
         api,
         membership,
         ports,

@@ -17,6 +17,7 @@ macro_rules! joined {
 const STYLES: &str = joined! {
     "console.css",
     "settings.css",
+    "history.css",
 };
 const SCRIPT: &str = joined! {
     "console.js",

@@ -1,0 +1,172 @@
+//! Logs as daemons write them, and what is told of them.
+
+use std::sync::Arc;
+
+use havre_core::{
+    event::{Actor, Event},
+    ids::{Epoch, NodeId},
+    status::{Phase, State, StateReason},
+};
+use havre_runtime::events::log::LogEntry;
+
+use super::*;
+use crate::{
+    history::{
+        story::{StoryEntry, StoryMember},
+        telling, timeline,
+    },
+    words::Language,
+};
+
+type Shown = (State, Phase);
+const STOP: Shown = (State::Stop, Phase::NotReady);
+const BUSY: Shown = (State::Wait, Phase::Transient);
+const PRIM: Shown = (State::Prim, Phase::Ready);
+const ALONE: Shown = (State::Alone, Phase::Ready);
+const SECOND: Shown = (State::Second, Phase::Ready);
+const UP: Shown = (State::Up, Phase::Ready);
+const A: usize = 0;
+const B: usize = 1;
+
+struct Logs(StoryEvidence, [Shown; 2]);
+
+impl Logs {
+    /// Two nodes with a time-out of 3 s.
+    fn new(shown: [Shown; 2]) -> Self {
+        let member = |(name, id): (&str, u8)| StoryMember {
+            name: name.to_owned(),
+            id: Some(NodeId(id)),
+            known_ms: 0..u64::MAX,
+        };
+        let evidence = StoryEvidence {
+            module: "db".to_owned(),
+            members: [("a", 0), ("b", 1)].map(member).into(),
+            is_pair: shown[A] != UP,
+            is_replicated: shown[A] != UP,
+            timeout_ms: 3_000,
+            ..StoryEvidence::default()
+        };
+        Self(evidence, [STOP; 2]).state(1, A, shown[A]).state(1, B, shown[B])
+    }
+
+    fn pair() -> Self {
+        Self::new([PRIM, SECOND]).log(1, B, EventKind::RemoteChanged { to: Some(PRIM) })
+    }
+
+    fn log(mut self, second: u64, node: usize, kind: EventKind) -> Self {
+        let entry = Arc::new(LogEntry::of(&Event { module: None, kind }, &Default::default()));
+        self.0.events.push(StoryEntry { at_ms: second * 1_000, node, entry });
+        self
+    }
+
+    fn state(mut self, second: u64, node: usize, to: Shown) -> Self {
+        let from = std::mem::replace(&mut self.1[node], to);
+        self.log(second, node, EventKind::StateChanged { from, to, reason: StateReason::Start })
+    }
+
+    fn boots(mut self, second: u64, node: usize) -> Self {
+        self.1[node] = STOP;
+        self.state(second, node, BUSY)
+    }
+
+    fn misses(self, second: u64, node: usize) -> Self {
+        self.log(second, node, EventKind::RemoteChanged { to: None })
+    }
+
+    fn order(mut self, second: u64, node: usize, action: ModuleAction) -> Self {
+        for (module, person) in [("db2", "adam"), ("db", "anna")] {
+            let text = format!("{action:?} -m {module} | {person}, from ::1 | accepted");
+            let entry = Arc::new(LogEntry::of_script(&text.to_lowercase()));
+            self.0.commands.push(StoryEntry { at_ms: second * 1_000, node, entry });
+        }
+        self.log(second, node, EventKind::ActionCalled { action, by: Actor::Administrator })
+    }
+
+    fn without(mut self, node: usize) -> Self {
+        self.0.events.retain(|event| event.node != node);
+        self.0.members[node].known_ms = 0..0;
+        self
+    }
+
+    #[track_caller]
+    fn tell(self, expected: &[&str]) -> Vec<Incident> {
+        let incidents = cut(&self.0, &timeline::marks(&self.0));
+        let told: Vec<_> =
+            incidents.iter().map(|one| telling::summary(Language::En, one)).collect();
+        assert_eq!(told, expected);
+        incidents
+    }
+}
+
+#[test]
+fn a_death_counts_from_the_last_heartbeat_and_ends_with_the_return() {
+    let logs = Logs::pair().misses(103, B).state(104, B, ALONE).boots(900, A);
+    let logs = logs.order(901, A, ModuleAction::Start).state(909, A, SECOND).state(910, B, PRIM);
+    let all = logs
+        .tell(&["a failed; b took over. Users waited about 4 s. No acknowledged change was lost."]);
+    assert_eq!((all[0].began_ms, all[0].ended_ms), (100_000, Some(910_000)));
+}
+
+#[test]
+fn without_the_silent_nodes_log_only_the_witness_proves_that_nothing_was_lost() {
+    let taken = |epoch| {
+        let logs = Logs::pair().without(A).misses(103, B);
+        logs.log(103, B, EventKind::RightObtained { epoch }).state(104, B, ALONE)
+    };
+    let head = "a fell silent; b took over. Users waited about 4 s.";
+    taken(Some(Epoch(2))).tell(&[&format!("{head} No acknowledged change was lost.")]);
+    taken(None).tell(&[&format!("{head} The logs do not show whether changes were lost.")]);
+}
+
+#[test]
+fn a_forced_start_on_an_old_copy_is_not_called_lossless() {
+    let logs = Logs::pair().misses(53, A).state(53, A, ALONE).order(200, A, ModuleAction::Stop);
+    let logs = logs.state(200, A, STOP).boots(220, B).order(229, B, ModuleAction::Prim);
+    let logs = logs.log(229, B, EventKind::RightObtained { epoch: Some(Epoch(3)) });
+    logs.state(230, B, ALONE).tell(&[
+        "b failed. The application kept running.",
+        "Stop on a, ordered by anna; b took over. Users waited 30 s. The logs do not show whether \
+         changes were lost.",
+    ]);
+}
+
+#[test]
+fn a_swap_and_a_stop_of_both_are_one_incident_each_and_name_the_person() {
+    let logs = Logs::pair().order(50, A, ModuleAction::Swap).state(50, A, BUSY).state(52, B, ALONE);
+    let logs = logs.state(53, A, SECOND).state(53, B, PRIM).order(54, A, ModuleAction::Stop);
+    let logs = logs.state(54, A, STOP).state(54, B, ALONE).order(55, B, ModuleAction::Stop);
+    logs.state(55, B, STOP).tell(&[
+        "Move, ordered by anna; b took over. Users waited 2 s. No acknowledged change was lost.",
+        "Stop on a, b, ordered by anna. The logs show no start of the application since.",
+    ]);
+}
+
+#[test]
+fn a_cut_cable_is_no_death_and_its_split_brain_stays_open() {
+    let logs = Logs::pair().misses(103, B).misses(103, A).state(103, A, ALONE).state(104, B, ALONE);
+    let all = logs
+        .log(500, B, EventKind::SplitBrain { stays: false })
+        .tell(&["b no longer heard a; b took over. Both servers changed their data separately."]);
+    assert_eq!(all[0].ended_ms, None);
+}
+
+#[test]
+fn after_a_power_cut_of_all_the_wait_is_only_a_lower_bound() {
+    let logs = Logs::pair().boots(900, B).boots(920, A).state(925, A, ALONE);
+    logs.tell(&[
+        "Havre started anew on b without having been stopped. Users waited at least 25 s.",
+    ]);
+}
+
+#[test]
+fn a_member_of_a_farm_has_failed_when_no_network_carries_it() {
+    let link = |name: &str, up| EventKind::LinkChanged { peer: NodeId(0), link: name.into(), up };
+    let one_cut = || {
+        let logs = Logs::new([UP, UP]).log(1, B, link("x", true)).log(1, B, link("y", true));
+        logs.log(50, B, link("x", false))
+    };
+    one_cut().tell(&[]);
+    one_cut()
+        .log(90, B, link("y", false))
+        .tell(&["a failed. The application kept running elsewhere."]);
+}

@@ -1,0 +1,194 @@
+//! The story of a module: the events of all its nodes in one order, and its incidents. It is made
+//! anew only when a log has changed.
+
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use futures_util::future::{join, join_all};
+use havre_core::{event::EventKind, ids::NodeId};
+use havre_runtime::{admin::client::escaped, events::log::LogEntry};
+
+use super::{
+    incident::{self, Incident},
+    logs::{LogCache, LogCopy, LogQuestion},
+    timeline::{self, TimelineMark},
+};
+use crate::{
+    picture::{ClusterPicture, ModulePicture},
+    service::Console,
+};
+
+/// Events and commands of each node that a story is made of; a takeover is about fifty events.
+const EVENTS_MAX: usize = 2_000;
+const COMMANDS_MAX: usize = 1_000;
+
+#[derive(Default)]
+pub(crate) struct HistoryState {
+    sources: LogCache,
+    /// Apart from `sources`, so that searches do not push out what a dead node said.
+    pub(super) searches: LogCache,
+    stories: Mutex<BTreeMap<String, Arc<ModuleStory>>>,
+}
+
+/// An entry of a node's log. Here and below, moments are on this node's clock, in milliseconds
+/// since 1970, and a node is its place among the module's members.
+#[derive(Debug, Clone)]
+pub(super) struct StoryEntry {
+    pub(super) at_ms: u64,
+    pub(super) node: usize,
+    pub(super) entry: Arc<LogEntry>,
+}
+
+impl StoryEntry {
+    pub(super) fn kind(&self) -> Option<&EventKind> {
+        self.entry.event.as_ref().map(|event| &event.kind)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct StoryMember {
+    pub(super) name: String,
+    pub(super) id: Option<NodeId>,
+    /// The time for which its own log is at hand.
+    pub(super) known_ms: Range<u64>,
+}
+
+/// All that incidents are made from.
+#[derive(Debug, Clone, Default)]
+pub(super) struct StoryEvidence {
+    pub(super) module: String,
+    pub(super) members: Vec<StoryMember>,
+    pub(super) is_pair: bool,
+    pub(super) is_replicated: bool,
+    /// Silence after which a node is given up; 0: not known here.
+    pub(super) timeout_ms: u64,
+    pub(super) events: Vec<StoryEntry>,
+    pub(super) commands: Vec<StoryEntry>,
+}
+
+impl StoryEvidence {
+    pub(super) fn name(&self, node: usize) -> &str {
+        &self.members[node].name
+    }
+
+    pub(super) fn member(&self, id: NodeId) -> Option<usize> {
+        self.members.iter().position(|member| member.id == Some(id))
+    }
+
+    pub(super) fn during(&self, time: Range<u64>) -> &[StoryEntry] {
+        let place = |ms| self.events.partition_point(|event| event.at_ms < ms);
+        &self.events[place(time.start)..place(time.end.max(time.start))]
+    }
+}
+
+pub(super) struct ModuleStory {
+    pub(super) evidence: StoryEvidence,
+    pub(super) marks: Vec<TimelineMark>,
+    /// Oldest first.
+    pub(super) incidents: Vec<Incident>,
+    /// The events of each member.
+    pub(super) logs: Vec<LogCopy>,
+    commands: Vec<LogCopy>,
+}
+
+impl ModuleStory {
+    /// Since when nothing has failed; `None` if a log is missing or an incident is under way.
+    pub(super) fn calm_since_ms(&self) -> Option<u64> {
+        let is_open = self.incidents.last().is_some_and(|last| last.ended_ms.is_none());
+        if is_open || self.logs.iter().any(|log| !log.is_current) {
+            return None;
+        }
+        match self.incidents.iter().rposition(|one| one.cause.is_failure()) {
+            Some(last) => self.incidents[last..].iter().find_map(|one| one.ended_ms),
+            None => {
+                let known = self.evidence.members.iter().map(|member| member.known_ms.start);
+                known.max().filter(|since| *since < u64::MAX)
+            }
+        }
+    }
+}
+
+/// `None` if there is no such module.
+pub(super) async fn of(console: &Console, name: &str) -> Option<Arc<ModuleStory>> {
+    let (picture, state) = (console.picture(), &console.history);
+    let module = picture.module(name)?;
+    let part = |route, count| LogQuestion { route, events_only: true, count, ..Default::default() };
+    let events = part(log_route(name), EVENTS_MAX);
+    let orders = part("commands".to_owned(), COMMANDS_MAX);
+    let (logs, commands) = join(
+        copies(console, &state.sources, module, &events),
+        copies(console, &state.sources, module, &orders),
+    )
+    .await;
+    let mut stories = state.stories.lock().unwrap_or_else(PoisonError::into_inner);
+    let same = |old: &[LogCopy], new: &[LogCopy]| {
+        old.len() == new.len() && old.iter().zip(new).all(|(old, new)| old.is_same(new))
+    };
+    if !stories.get(name).is_some_and(|s| same(&s.logs, &logs) && same(&s.commands, &commands)) {
+        let evidence = evidence(console, &picture, module, &logs, &commands);
+        let marks = timeline::marks(&evidence);
+        let incidents = incident::cut(&evidence, &marks);
+        let story = ModuleStory { evidence, marks, incidents, logs, commands };
+        stories.retain(|name, _| picture.module(name).is_some());
+        stories.insert(name.to_owned(), Arc::new(story));
+    }
+    stories.get(name).cloned()
+}
+
+pub(super) fn log_route(module: &str) -> String {
+    format!("modules/{}/log", escaped(module))
+}
+
+/// The same part of each member's log.
+pub(super) async fn copies(
+    console: &Console,
+    cache: &LogCache,
+    module: &ModulePicture,
+    part: &LogQuestion,
+) -> Vec<LogCopy> {
+    join_all(module.members.iter().map(|node| cache.get(console, node, part))).await
+}
+
+/// The entries of all members in the order of time.
+pub(super) fn merged(logs: &[LogCopy]) -> Vec<StoryEntry> {
+    let mut all = Vec::new();
+    for (node, log) in logs.iter().enumerate() {
+        let entries = log.corrected();
+        all.extend(entries.map(|(at_ms, entry)| StoryEntry { at_ms, node, entry: entry.clone() }));
+    }
+    all.sort_by_key(|entry| entry.at_ms);
+    all
+}
+
+fn evidence(
+    console: &Console,
+    picture: &ClusterPicture,
+    module: &ModulePicture,
+    logs: &[LogCopy],
+    commands: &[LogCopy],
+) -> StoryEvidence {
+    let member = |(name, log): (&String, &LogCopy)| {
+        let from = log.corrected().next().map_or(u64::MAX, |(at_ms, _)| at_ms);
+        let known_ms = from..if log.is_current { u64::MAX } else { log.read_ms };
+        let id = console.membership.config().node_named(name);
+        StoryMember { name: name.clone(), id, known_ms }
+    };
+    let config = module.installed.as_ref().map(|installed| &installed.config);
+    let timeout = config.and_then(|config| match &config.farm {
+        Some(farm) => Some(farm.follower_timeout()),
+        None => config.heart.heartbeats.iter().map(|beat| beat.timing.timeout).max(),
+    });
+    let mut said = module.members.iter().filter_map(|node| picture.status(node, &module.name));
+    StoryEvidence {
+        module: module.name.clone(),
+        members: module.members.iter().zip(logs).map(member).collect(),
+        is_pair: logs.len() == 2 && said.all(|said| said.farm.is_none() && said.peers.len() == 1),
+        is_replicated: config.is_some_and(|config| config.rfs.is_some()),
+        timeout_ms: timeout.and_then(|span| span.as_millis().try_into().ok()).unwrap_or(0),
+        events: merged(logs),
+        commands: merged(commands),
+    }
+}

@@ -1,0 +1,185 @@
+//! Incidents and their steps, as sentences.
+
+use std::{ops::Range, time::Duration};
+
+use havre_core::{
+    event::{EventKind, ModuleAction},
+    resource::ResourceState,
+    status::{Phase, State, StateReason, WaitReason},
+};
+use havre_runtime::events::shown;
+
+use super::{
+    incident::{Incident, IncidentCause, IncidentLoss, WaitPrecision, cause},
+    story::{ModuleStory, StoryEntry, StoryEvidence},
+    words,
+};
+use crate::{page::parts::Tone, words::Language};
+
+/// Steps of one incident that are told; the full log has the rest.
+pub(super) const STEPS_MAX: usize = 80;
+
+pub(super) struct IncidentStep<'a> {
+    pub(super) event: &'a StoryEntry,
+    pub(super) tone: Tone,
+    pub(super) text: String,
+}
+
+/// Headline and consequences in one text.
+pub(super) fn summary(l: Language, incident: &Incident) -> String {
+    format!("{}. {}", headline(l, incident), consequences(l, incident)).trim_end().to_owned()
+}
+
+pub(super) fn headline(l: Language, incident: &Incident) -> String {
+    let cause = cause_told(l, &incident.cause, &incident.nodes.join(", "));
+    let whole = match &incident.taken_over_by {
+        Some(node) => words::took_over(l, cause, node),
+        None => cause,
+    };
+    shown::line(&whole).into_owned()
+}
+
+/// How long users waited, and what was lost; empty if the logs prove nothing.
+pub(super) fn consequences(l: Language, incident: &Incident) -> String {
+    let span = l.span(Duration::from_millis(incident.waited_ms.max(100)));
+    let wait = match incident.precision {
+        _ if incident.away_since_ms.is_some() => Some(words::still_away(l)),
+        _ if incident.waited_ms == 0 => kept_running(l, incident),
+        WaitPrecision::Measured => Some(words::waited(l, span)),
+        WaitPrecision::About => Some(words::waited_about(l, span)),
+        WaitPrecision::AtLeast => Some(words::waited_at_least(l, span)),
+    };
+    let loss = incident.loss.map(|loss| match loss {
+        IncidentLoss::Nothing => words::nothing_lost(l),
+        IncidentLoss::NotKnown => words::loss_not_known(l),
+        IncidentLoss::Parted => words::parted(l),
+    });
+    wait.into_iter().chain(loss).collect::<Vec<_>>().join(" ")
+}
+
+fn kept_running(l: Language, incident: &Incident) -> Option<String> {
+    let say = if incident.interrupted { words::ran_elsewhere } else { words::kept_running };
+    (incident.was_served && incident.taken_over_by.is_none()).then(|| say(l))
+}
+
+pub(super) fn tone(incident: &Incident) -> Tone {
+    if incident.away_since_ms.is_some() || incident.loss == Some(IncidentLoss::Parted) {
+        Tone::Bad
+    } else if incident.cause.is_failure() {
+        Tone::Warn
+    } else {
+        Tone::Ok
+    }
+}
+
+fn cause_told(l: Language, cause: &IncidentCause, node: &str) -> String {
+    match cause {
+        IncidentCause::Silent => words::fell_silent(l, node),
+        IncidentCause::Failed => words::failed(l, node),
+        IncidentCause::Unheard { by } => words::unheard(l, by, node),
+        IncidentCause::Restarted => words::began_anew(l, node),
+        IncidentCause::Ordered { action, person: None } => deed(l, *action, node),
+        IncidentCause::Ordered { action, person: Some(person) } => {
+            words::ordered(l, deed(l, *action, node), person)
+        }
+        IncidentCause::Found { action, what } => words::found(l, deed(l, *action, node), what),
+        IncidentCause::Ceased => words::ceased(l, node),
+        IncidentCause::RightLost => words::right_lost(l, node),
+        IncidentCause::ReplicationLost => words::replication_lost(l, node),
+        IncidentCause::SplitBrain => words::split_brain(l),
+    }
+}
+
+fn deed(l: Language, action: ModuleAction, node: &str) -> String {
+    match action {
+        ModuleAction::Start | ModuleAction::Second | ModuleAction::Alone => words::start(l, node),
+        ModuleAction::Prim => words::start_with_data(l, node),
+        ModuleAction::Stop | ModuleAction::Wait => words::stop(l, node),
+        ModuleAction::ForceStop => words::forced_stop(l, node),
+        ModuleAction::Restart | ModuleAction::StopStart => words::restart(l, node),
+        ModuleAction::Swap => words::swap(l),
+        ModuleAction::Drain => words::drain(l, node),
+        ModuleAction::Undrain | ModuleAction::Wakeup => words::return_to_service(l, node),
+        ModuleAction::Reboot => words::reboot(l, node),
+    }
+}
+
+/// The time of the incident at this place; one that is under way has no end.
+pub(super) fn time_of(story: &ModuleStory, place: usize) -> Range<u64> {
+    let incident = &story.incidents[place];
+    let next = story.incidents.get(place + 1).map_or(u64::MAX, |next| next.began_ms);
+    incident.began_ms..incident.ended_ms.map_or(next, |ended| ended + 1)
+}
+
+pub(super) fn steps(l: Language, story: &ModuleStory, place: usize) -> Vec<IncidentStep<'_>> {
+    let mut steps: Vec<IncidentStep<'_>> = Vec::new();
+    for event in story.evidence.during(time_of(story, place)) {
+        let Some((tone, text)) = step(l, &story.evidence, event) else { continue };
+        let text = shown::line(&text).into_owned();
+        if steps.len() < STEPS_MAX && steps.last().is_none_or(|last| last.text != text) {
+            steps.push(IncidentStep { event, tone, text });
+        }
+    }
+    steps
+}
+
+/// `None` for details.
+fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(Tone, String)> {
+    let node = evidence.name(event.node);
+    if let Some(cause) = cause::of(evidence, event) {
+        let tone = if cause.is_failure() { Tone::Bad } else { Tone::Ok };
+        return Some((tone, cause_told(l, &cause, node) + "."));
+    }
+    Some(match event.kind()? {
+        EventKind::StateChanged { from, to, reason } => match to {
+            _ if *reason == StateReason::DaemonStarted => (Tone::Ok, words::is_back(l, node)),
+            (State::Stop, _) if *reason != StateReason::StopStart => {
+                (Tone::Warn, words::is_stopped(l, node))
+            }
+            (State::Second, Phase::Ready) => (Tone::Ok, words::is_ready(l, node)),
+            (_, Phase::Ready) if from.1 != Phase::Ready => (Tone::Ok, words::now_runs(l, node)),
+            (State::Alone, Phase::Ready) => (Tone::Warn, words::goes_on_alone(l, node)),
+            _ => return None,
+        },
+        EventKind::LinkChanged { peer, link, up } => {
+            let other = evidence.name(evidence.member(*peer)?);
+            if *up {
+                (Tone::Ok, words::hears(l, node, other, link))
+            } else {
+                (Tone::Bad, words::hears_not(l, node, other, link))
+            }
+        }
+        EventKind::RightObtained { epoch: Some(_) } => (Tone::Ok, words::right_given(l, node)),
+        EventKind::AddressChanged { held: true } => (Tone::Ok, words::takes_address(l, node)),
+        EventKind::AddressChanged { held: false } => (Tone::Ok, words::leaves_address(l, node)),
+        EventKind::ScriptStarted { script } => match script.split(' ').next()? {
+            "start_prim" | "start_both" => (Tone::Ok, words::starts_application(l, node)),
+            "stop_prim" | "stop_both" => (Tone::Warn, words::stops_application(l, node)),
+            _ => return None,
+        },
+        EventKind::ScriptEnded { script, outcome, ok: false } => {
+            (Tone::Bad, words::script_failed(l, script, node, outcome))
+        }
+        EventKind::ResyncStarted { target: true, .. } => (Tone::Warn, words::catches_up(l, node)),
+        EventKind::ResyncEnded { target: false, bytes_copied } => {
+            (Tone::Ok, words::copied(l, node, l.bytes(*bytes_copied)))
+        }
+        EventKind::ShareChanged { group, share } => {
+            (Tone::Ok, words::takes_share(l, node, (u32::from(*share) * 100 + 128) / 256, group))
+        }
+        EventKind::KeptAside(kept) => (Tone::Warn, words::kept_aside(l, node, &kept.place)),
+        EventKind::ResourceChanged { resource, state: ResourceState::Down, detail, .. }
+            if !detail.is_empty() =>
+        {
+            (Tone::Bad, words::check_fails(l, resource, node, detail))
+        }
+        EventKind::Waiting(WaitReason::Transition | WaitReason::PeerNotReady) => return None,
+        EventKind::Waiting(_) | EventKind::Warning(_) | EventKind::Detected(_) => {
+            (Tone::Warn, words::reports(l, node, &event.entry.text))
+        }
+        EventKind::Failure(_) | EventKind::MemberRefused { .. } => {
+            (Tone::Bad, words::reports(l, node, &event.entry.text))
+        }
+        _ => return None,
+    })
+}
