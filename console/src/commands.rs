@@ -11,6 +11,9 @@ pub const COMMANDS: FurtherCommands =
 
 #[derive(Debug, Subcommand)]
 enum ConsoleArguments {
+    /// Who is told, by e-mail, webhook or SNMP trap, when a verdict changes.
+    #[command(subcommand)]
+    Alarm(crate::alarms::command::AlarmCommand),
     /// Accounts, addresses and certificates of the web console.
     #[command(subcommand)]
     Console(crate::access::command::AccessCommand),
@@ -20,6 +23,7 @@ fn run(state_dir: &Path, matches: &ArgMatches) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         match ConsoleArguments::from_arg_matches(matches)? {
+            ConsoleArguments::Alarm(command) => command.run(state_dir).await,
             ConsoleArguments::Console(command) => command.run(state_dir).await,
         }
     })

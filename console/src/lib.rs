@@ -18,9 +18,11 @@
 //! `assets/console.js` begins with the attributes by which pages ask for its help.
 
 mod access;
+mod alarms;
 mod commands;
 mod history;
 mod live;
+mod metrics;
 mod orders;
 mod overview;
 mod page;

@@ -33,8 +33,10 @@ impl RouteTable {
     pub(crate) fn whole() -> Self {
         let mut table = Self::default();
         crate::access::routes(&mut table);
+        crate::alarms::routes(&mut table);
         crate::history::routes(&mut table);
         crate::live::routes(&mut table);
+        crate::metrics::routes(&mut table);
         crate::orders::routes(&mut table);
         crate::overview::routes(&mut table);
         crate::page::assets::routes(&mut table);

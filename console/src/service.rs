@@ -28,6 +28,7 @@ pub(crate) struct Console {
     pub(crate) claims: crate::settings::claim::SettingsClaims,
     pub(crate) shared: SharedSettings,
     pub(crate) access: crate::access::AccessState,
+    pub(crate) alarms: crate::alarms::AlarmState,
     pub(crate) history: crate::history::HistoryState,
 }
 
@@ -46,6 +47,7 @@ pub fn start(context: ConsoleContext) -> Result<RunningConsole> {
         claims: Default::default(),
         pictures: watch::Sender::default(),
         access: Default::default(),
+        alarms: Default::default(),
         history: Default::default(),
         api,
         membership,
@@ -55,6 +57,7 @@ pub fn start(context: ConsoleContext) -> Result<RunningConsole> {
     let routes = table.for_members().with_state(Arc::clone(&console));
     let thread = ServiceThread::start("console", async move {
         tokio::spawn(crate::picture::watcher::keep(Arc::clone(&console)));
+        tokio::spawn(crate::alarms::keep(Arc::clone(&console)));
         tokio::spawn(crate::shared::exchange::keep(Arc::clone(&console)));
         tokio::spawn(crate::access::serve(console, table));
         std::future::pending().await

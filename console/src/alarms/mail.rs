@@ -1,0 +1,149 @@
+//! Alarms by e-mail. Encryption that was asked for is never given up.
+
+use lettre::{
+    Address, AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor,
+    message::{Mailbox, SinglePart},
+    transport::smtp::{
+        self,
+        authentication::Credentials,
+        client::{Certificate, Tls, TlsParameters},
+        extension::ClientId,
+    },
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    channel::{authorities, host_and_port},
+    failure::AlarmFailure,
+    message::AlarmMessage,
+    words,
+};
+use crate::words::Language;
+
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
+)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum MailSecurity {
+    /// Encrypted after the greeting; port 587.
+    #[default]
+    Starttls,
+    /// Encrypted from the start; port 465.
+    Tls,
+    /// Not encrypted; port 25.
+    Plain,
+}
+
+impl MailSecurity {
+    const fn name_and_port(self) -> (&'static str, u16) {
+        match self {
+            Self::Starttls => ("STARTTLS", 587),
+            Self::Tls => ("TLS", 465),
+            Self::Plain => ("SMTP", 25),
+        }
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub(super) struct MailTarget {
+    /// `HOST` or `HOST:PORT`.
+    pub(super) server: String,
+    #[serde(default)]
+    pub(super) security: MailSecurity,
+    pub(super) from: String,
+    pub(super) to: Vec<String>,
+    #[serde(default)]
+    pub(super) user: String,
+    #[serde(default)]
+    pub(super) password: String,
+    /// PEM; trusted beside the system's authorities.
+    #[serde(default)]
+    pub(super) authority: String,
+}
+
+impl MailTarget {
+    pub(super) fn shown(&self, l: Language) -> Result<String, AlarmFailure> {
+        let (security, port) = self.security.name_and_port();
+        host_and_port(&self.server, port)?;
+        self.letter(&AlarmMessage::default(), &self.to)?;
+        self.account()?;
+        authorities(&self.authority)?;
+        Ok(words::mail_to(l, self.to.join(", "), &self.server, security))
+    }
+
+    pub(super) async fn send(&self, message: &AlarmMessage) -> Result<(), AlarmFailure> {
+        let (host, port) = host_and_port(&self.server, self.security.name_and_port().1)?;
+        let tls = match self.security {
+            MailSecurity::Starttls => Tls::Required(self.trust(&host).await?),
+            MailSecurity::Tls => Tls::Wrapper(self.trust(&host).await?),
+            MailSecurity::Plain => Tls::None,
+        };
+        // Many servers refuse a greeting without a whole domain name.
+        let own = ClientId::Domain(address(&self.from)?.domain().to_owned());
+        let server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host);
+        let mut server = server.port(port).tls(tls).hello_name(own);
+        if let Some(account) = self.account()? {
+            server = server.credentials(account);
+        }
+        let server = server.build::<Tokio1Executor>();
+        let mut sent = server.send(self.letter(message, &self.to)?).await;
+        // A mailbox that was closed must not silence an alarm for everybody; a test reports it.
+        let is_refused = sent.as_ref().is_err_and(|error| error.status().is_some());
+        if is_refused && message.module.is_some() && self.to.len() > 1 {
+            for one in self.to.chunks(1) {
+                sent = sent.or(server.send(self.letter(message, one)?).await);
+            }
+        }
+        sent.map(drop).map_err(failure)
+    }
+
+    fn account(&self) -> Result<Option<Credentials>, AlarmFailure> {
+        match (self.user.is_empty(), self.password.is_empty(), self.security) {
+            (true, true, _) => Ok(None),
+            (false, false, MailSecurity::Plain) => Err(AlarmFailure::PasswordInClear),
+            (false, false, _) => Ok(Some((&self.user, &self.password).into())),
+            _ => Err(AlarmFailure::HalfAccount),
+        }
+    }
+
+    async fn trust(&self, host: &str) -> Result<TlsParameters, AlarmFailure> {
+        let mut trust = TlsParameters::builder(host.to_owned());
+        for own in authorities(&self.authority)? {
+            trust =
+                trust.add_root_certificate(Certificate::from_der(own.to_vec()).map_err(failure)?);
+        }
+        // It reads the system's authorities from the disk.
+        let built = tokio::task::spawn_blocking(|| trust.build_rustls()).await;
+        built.map_err(AlarmFailure::encryption)?.map_err(failure)
+    }
+
+    fn letter(&self, message: &AlarmMessage, to: &[String]) -> Result<Message, AlarmFailure> {
+        let mut letter = Message::builder()
+            .from(Mailbox::new(Some("Havre".to_owned()), address(&self.from)?))
+            .subject(&message.title)
+            .message_id(None);
+        for one in to {
+            letter = letter.to(address(one)?.into());
+        }
+        let body = SinglePart::plain(message.lines.join("\n\n") + "\n");
+        letter.singlepart(body).map_err(|_| AlarmFailure::MailAddress(to.join(", ")))
+    }
+}
+
+fn address(text: &str) -> Result<Address, AlarmFailure> {
+    text.parse().map_err(|_| AlarmFailure::MailAddress(text.to_owned()))
+}
+
+fn failure(error: smtp::Error) -> AlarmFailure {
+    // A failed handshake comes as an error of the connection.
+    let cause = std::error::Error::source(&error).and_then(|e| e.downcast_ref::<std::io::Error>());
+    let is_handshake = cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::InvalidData);
+    if error.is_tls() || is_handshake || error.to_string().contains("certificate") {
+        AlarmFailure::encryption(error)
+    } else if error.status().is_some() || error.is_client() {
+        AlarmFailure::refused(error)
+    } else {
+        AlarmFailure::unreachable(error)
+    }
+}

@@ -1,0 +1,72 @@
+//! What an alarm says, whichever way it goes.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use havre_core::verdict::Protection;
+use havre_runtime::events::{shown, time::stamp};
+use serde::Serialize;
+
+use super::words;
+use crate::{
+    access,
+    picture::{ClusterPicture, ModulePicture, sentences},
+    service::{Console, now_ms},
+    words::Language,
+};
+
+const LINE_CHARS_MAX: usize = 600;
+
+/// Also the fields of a webhook.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct AlarmMessage {
+    pub(super) title: String,
+    #[serde(skip)]
+    pub(super) lines: Vec<String>,
+    /// `None` in a test, as `protection` is.
+    pub(super) module: Option<String>,
+    pub(super) protection: Option<Protection>,
+    /// The node that sends it.
+    pub(super) node: String,
+    pub(super) time_ms: u64,
+}
+
+impl AlarmMessage {
+    pub(super) fn of(
+        console: &Console,
+        l: Language,
+        (picture, module): (&ClusterPicture, &ModulePicture),
+        failure: Option<String>,
+    ) -> Self {
+        let said = sentences::of(l, picture, module);
+        let protection = module.verdict.protection;
+        let title = match &failure {
+            // "Protected" alone would not say why there is a message.
+            Some(_) if protection == Protection::Protected => words::healed(l, &module.name),
+            _ => format!("{}: {}", module.name, said.headline),
+        };
+        let lines = failure.into_iter().chain([said.cause, said.remedy]).collect();
+        let plain = Self::new(console, l, &title, lines);
+        Self { module: Some(module.name.clone()), protection: Some(protection), ..plain }
+    }
+
+    pub(super) fn test(console: &Console, l: Language) -> Self {
+        Self::new(console, l, &words::test_title(l, console.own_name()), vec![words::test_text(l)])
+    }
+
+    fn new(console: &Console, l: Language, title: &str, mut lines: Vec<String>) -> Self {
+        let (node, time_ms) = (console.own_name().to_owned(), now_ms());
+        lines.push(words::seen_by(l, &node, utc(time_ms)));
+        lines.extend(console.ports.console.map(|_| access::url_of(console, &node)));
+        let lines = lines.iter().filter(|line| !line.is_empty()).map(|l| one_line(l)).collect();
+        Self { title: one_line(title), lines, module: None, protection: None, node, time_ms }
+    }
+}
+
+/// Text that may come from a script or a receiver, as one bounded line.
+pub(super) fn one_line(text: &str) -> String {
+    shown::line(&text.chars().take(LINE_CHARS_MAX).collect::<String>()).into_owned()
+}
+
+pub(super) fn utc(ms: u64) -> String {
+    format!("{} UTC", &stamp(UNIX_EPOCH + Duration::from_millis(ms))[..19])
+}

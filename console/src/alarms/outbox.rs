@@ -1,0 +1,218 @@
+//! The alarms that this node has to send or has sent, and whether another node's make one needless.
+//! They are kept in memory: a new daemon raises again what receivers do not know.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{changes::AlarmLevel, failure::AlarmFailure, message::AlarmMessage};
+
+/// Deliveries that are kept for each receiver.
+const KEPT_MAX: usize = 64;
+/// How much earlier another node may have raised the alarm of the same change.
+const SAME_CHANGE_MS: u64 = 90_000;
+/// How far two nodes, or one at two times, may differ about the beginning of a failure.
+pub(super) const SAME_FAILURE_MS: u64 = 2_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum DeliveryStage {
+    Waiting,
+    Sending,
+    Sent,
+    /// Another node has told it.
+    Needless,
+    GivenUp,
+}
+
+/// One alarm for one receiver on one node. Moments are milliseconds since 1970.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(super) struct AlarmDelivery {
+    pub(super) receiver: String,
+    pub(super) node: String,
+    pub(super) title: String,
+    /// Absent in a test.
+    pub(super) about: Option<AlarmSubject>,
+    pub(super) raised_ms: u64,
+    pub(super) stage: DeliveryStage,
+    /// When it reached this stage.
+    pub(super) stage_ms: u64,
+    /// Why the last attempt failed.
+    pub(super) failure: Option<AlarmFailure>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(super) struct AlarmSubject {
+    pub(super) module: String,
+    pub(super) level: AlarmLevel,
+    /// The beginning of the incident that it tells of.
+    pub(super) incident_ms: Option<u64>,
+}
+
+impl AlarmDelivery {
+    pub(super) fn new(receiver: &str, message: &AlarmMessage, about: Option<AlarmSubject>) -> Self {
+        Self {
+            receiver: receiver.to_owned(),
+            node: message.node.clone(),
+            title: message.title.clone(),
+            about,
+            raised_ms: message.time_ms,
+            stage: DeliveryStage::Waiting,
+            stage_ms: message.time_ms,
+            failure: None,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.stage, DeliveryStage::Waiting | DeliveryStage::Sending)
+    }
+
+    /// Takes its moments from a clock that is so far ahead to this node's.
+    pub(super) fn correct(&mut self, offset_ms: i64) {
+        let incident = self.about.as_mut().and_then(|about| about.incident_ms.as_mut());
+        for ms in [&mut self.raised_ms, &mut self.stage_ms].into_iter().chain(incident) {
+            *ms = ms.saturating_add_signed(offset_ms.saturating_neg());
+        }
+    }
+
+    /// Whether the receiver has this news, or later news, from another node. `all` are the
+    /// deliveries of every node.
+    pub(super) fn is_needless(&self, all: &[Self]) -> bool {
+        let Some(own) = &self.about else { return false };
+        let mut sent = all.iter().filter_map(|other| {
+            let about = other.about.as_ref().filter(|about| about.module == own.module)?;
+            let counts = other.stage == DeliveryStage::Sent && other.receiver == self.receiver;
+            counts.then_some((other, about))
+        });
+        let last = sent.clone().max_by_key(|(other, _)| other.stage_ms);
+        let knows_level = last.is_some_and(|(last, about)| {
+            let is_same = !own.level.is_news_after(about.level)
+                && last.raised_ms.abs_diff(self.raised_ms) < SAME_CHANGE_MS;
+            last.node != self.node && (is_same || last.raised_ms > self.raised_ms)
+        });
+        let knows_incident = own.incident_ms.is_none_or(|own| {
+            sent.any(|(_, about)| about.incident_ms.is_some_and(|ms| ms + SAME_FAILURE_MS > own))
+        });
+        knows_level && knows_incident
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct AlarmLetter {
+    pub(super) number: u64,
+    pub(super) raised: Instant,
+    pub(super) delivery: AlarmDelivery,
+    pub(super) message: AlarmMessage,
+}
+
+/// What concerns one receiver.
+#[derive(Default)]
+pub(super) struct AlarmOutbox {
+    /// Oldest first.
+    pub(super) letters: VecDeque<AlarmLetter>,
+    pub(super) counts: AlarmCounts,
+}
+
+/// Since the daemon started, without tests.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct AlarmCounts {
+    pub(crate) sent: u64,
+    pub(crate) failed_attempts: u64,
+    pub(crate) given_up: u64,
+}
+
+impl AlarmOutbox {
+    pub(super) fn add(&mut self, delivery: AlarmDelivery, message: AlarmMessage) {
+        let number = self.letters.back().map_or(0, |last| last.number + 1);
+        self.letters.push_back(AlarmLetter { number, raised: Instant::now(), delivery, message });
+        if self.letters.len() > KEPT_MAX {
+            let done = self.letters.iter().position(|letter| !letter.delivery.is_open());
+            self.counts.given_up += u64::from(done.is_none());
+            self.letters.remove(done.unwrap_or(0));
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct AlarmState {
+    outboxes: Mutex<BTreeMap<String, AlarmOutbox>>,
+    /// The other nodes' deliveries as pages show them, and when they were asked for.
+    pub(super) shown: tokio::sync::Mutex<Option<(Instant, Vec<AlarmDelivery>)>>,
+}
+
+impl AlarmState {
+    /// By receiver.
+    pub(super) fn outboxes(&self) -> MutexGuard<'_, BTreeMap<String, AlarmOutbox>> {
+        self.outboxes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn deliveries(&self) -> Vec<AlarmDelivery> {
+        let outboxes = self.outboxes();
+        outboxes.values().flat_map(|one| &one.letters).map(|one| one.delivery.clone()).collect()
+    }
+
+    pub(crate) fn counts(&self, receiver: &str) -> AlarmCounts {
+        self.outboxes().get(receiver).map(|outbox| outbox.counts).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_core::verdict::{
+        Protection::{self, Protected, Unprotected},
+        Responsible,
+    };
+
+    use super::*;
+
+    fn sent(
+        node: &str,
+        second: u64,
+        protection: Protection,
+        incident: Option<u64>,
+    ) -> AlarmDelivery {
+        let level = AlarmLevel { protection, responsible: Responsible::Nobody };
+        let about = AlarmSubject { module: "db".to_owned(), level, incident_ms: incident };
+        let message =
+            AlarmMessage { node: node.to_owned(), time_ms: second * 1_000, ..Default::default() };
+        AlarmDelivery {
+            stage: DeliveryStage::Sent,
+            ..AlarmDelivery::new("r", &message, Some(about))
+        }
+    }
+
+    #[test]
+    fn only_what_the_receiver_has_from_another_node_is_needless() {
+        let (own, same) = (sent("a", 500, Unprotected, None), || sent("b", 490, Unprotected, None));
+        assert!(own.is_needless(&[same()]));
+        assert!(own.is_needless(&[sent("b", 520, Protected, None)]), "it is out of date");
+        assert!(!own.is_needless(&[AlarmDelivery { stage: DeliveryStage::Waiting, ..same() }]));
+        assert!(!own.is_needless(&[AlarmDelivery { receiver: "other".to_owned(), ..same() }]));
+        assert!(!own.is_needless(&[same(), sent("a", 495, Protected, None)]), "it came back");
+        assert!(!own.is_needless(&[sent("b", 100, Unprotected, None)]), "an earlier change");
+    }
+
+    #[test]
+    fn a_takeover_is_told_once_even_after_its_repair_was() {
+        let own = sent("a", 500, Unprotected, Some(490_000));
+        assert!(!own.is_needless(&[sent("b", 520, Protected, None)]));
+        let mut ahead = sent("b", 4_099, Unprotected, Some(4_089_900));
+        ahead.correct(3_600_000);
+        assert_eq!((ahead.raised_ms, own.is_needless(&[ahead])), (499_000, true));
+    }
+
+    #[test]
+    fn a_full_outbox_drops_what_is_done_first_and_counts_the_rest() {
+        let (mut outbox, message) = (AlarmOutbox::default(), AlarmMessage::default());
+        for _ in 0..=KEPT_MAX {
+            outbox.add(sent("a", 0, Protected, None), message.clone());
+            outbox.add(AlarmDelivery::new("r", &message, None), message.clone());
+        }
+        assert_eq!((outbox.letters.len(), outbox.counts.given_up), (KEPT_MAX, 1));
+    }
+}

@@ -1,0 +1,92 @@
+//! Looks at the verdicts every second, raises alarms, and keeps a courier at work for each receiver
+//! that has some, so that a slow one holds up no other.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
+
+use super::{
+    changes::{AlarmLevel, AlarmNeed, ChangeFilter},
+    channel, courier,
+    message::AlarmMessage,
+    outbox::{AlarmDelivery, AlarmSubject, SAME_FAILURE_MS},
+};
+use crate::{
+    history,
+    picture::{ClusterPicture, ModulePicture},
+    service::{Console, now_ms},
+};
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+struct Watched {
+    since: Instant,
+    filter: ChangeFilter,
+    /// Failures up to this moment were told, or are older than the watch.
+    failures_told_ms: u64,
+}
+
+/// The shared setting with the level that receivers were told last.
+pub(super) fn told_key(module: &str) -> String {
+    format!("alarms/told/{module}")
+}
+
+pub(crate) async fn keep(console: Arc<Console>) {
+    let mut modules: BTreeMap<String, Watched> = BTreeMap::new();
+    let mut couriers: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
+    let mut settings = console.shared.changes();
+    loop {
+        let (picture, receivers) = (console.picture(), channel::all(&console));
+        console.alarms.outboxes().retain(|name, _| receivers.contains_key(name));
+        if receivers.is_empty() {
+            modules.clear();
+            settings.changed().await.expect("the console keeps its settings");
+            continue;
+        }
+        modules.retain(|name, _| picture.module(name).is_some());
+        for module in &picture.modules {
+            let watched = modules.entry(module.name.clone()).or_insert_with(|| Watched {
+                since: Instant::now(),
+                filter: ChangeFilter::default(),
+                failures_told_ms: now_ms(),
+            });
+            watched.look(&console, &picture, module).await;
+        }
+        couriers.retain(|_, courier| !courier.is_finished());
+        for name in receivers.keys().filter(|name| courier::next(&console, name).is_some()) {
+            let start = || tokio::spawn(courier::work(Arc::clone(&console), name.clone()));
+            couriers.entry(name.clone()).or_insert_with(start);
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+impl Watched {
+    async fn look(&mut self, console: &Console, picture: &ClusterPicture, module: &ModulePicture) {
+        let (name, now, level) =
+            (&module.name, self.since.elapsed(), AlarmLevel::of(&module.verdict));
+        let serving = module.verdict.serving.iter();
+        let starts = serving.filter_map(|node| Some(picture.status(node, name)?.starts)).sum();
+        let stored = console.shared.get(&told_key(name));
+        let Some(need) = self.filter.observe(now, (level, starts), stored) else { return };
+        let failure = history::failure_after(console, name, self.failures_told_ms).await;
+        let incident_ms = failure.as_ref().map(|(began_ms, _)| *began_ms);
+        match incident_ms {
+            Some(began_ms) => self.failures_told_ms = began_ms + SAME_FAILURE_MS,
+            None if need == AlarmNeed::TellIfFailed => return,
+            None => {}
+        }
+        self.filter.told(now, level);
+        for (receiver, channel) in channel::all(console) {
+            let l = channel.language;
+            let failure = failure.as_ref().map(|(_, texts)| texts[l as usize].clone());
+            let message = AlarmMessage::of(console, l, (picture, module), failure);
+            let about = AlarmSubject { module: name.clone(), level, incident_ms };
+            let delivery = AlarmDelivery::new(&receiver, &message, Some(about));
+            console.alarms.outboxes().entry(receiver).or_default().add(delivery, message);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Alarms as JSON in a POST. The address is a secret: chat services put their key into it.
+//! Redirections are not followed, so that it goes nowhere else.
+
+use std::sync::Arc;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use havre_runtime::admin::remote::exchange;
+use http_body_util::Full;
+use hyper::{
+    Request, Uri,
+    header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT},
+};
+use rustls::{ClientConfig, RootCertStore, crypto::ring, pki_types::ServerName};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::{
+    channel::{authorities, host_and_port},
+    failure::AlarmFailure,
+    message::AlarmMessage,
+    words,
+};
+use crate::words::Language;
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum WebhookFormat {
+    /// A field `text`, as Slack and its like show it, and fields for programs.
+    #[default]
+    Text,
+    /// An Adaptive Card, for workflows of Microsoft Teams.
+    Card,
+}
+
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub(super) struct WebhookTarget {
+    /// `USER:PASSWORD@` before the host is sent as HTTP Basic.
+    pub(super) url: String,
+    #[serde(default)]
+    pub(super) format: WebhookFormat,
+    /// PEM; trusted beside the system's authorities.
+    #[serde(default)]
+    pub(super) authority: String,
+}
+
+struct Place {
+    scheme: &'static str,
+    account: Option<String>,
+    /// Host and port as they were written.
+    server: String,
+    socket: (String, u16),
+    path: String,
+}
+
+impl Place {
+    fn of(url: &str) -> Option<Self> {
+        let uri: Uri = url.parse().ok()?;
+        let mut schemes = [("https", 443), ("http", 80)].into_iter();
+        let (scheme, port) = schemes.find(|(scheme, _)| uri.scheme_str() == Some(scheme))?;
+        let mut parts = uri.authority()?.as_str().rsplitn(2, '@').map(str::to_owned);
+        let (server, account) = (parts.next()?, parts.next());
+        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let socket = host_and_port(&server, port).ok()?;
+        Some(Self { scheme, account, server, socket, path: uri.path().to_owned() + &query })
+    }
+}
+
+impl WebhookTarget {
+    pub(super) fn shown(&self, l: Language) -> Result<String, AlarmFailure> {
+        let Place { scheme, server, .. } = Place::of(&self.url).ok_or(AlarmFailure::Url)?;
+        authorities(&self.authority)?;
+        Ok(words::webhook_to(l, format!("{scheme}://{server}/…")))
+    }
+
+    pub(super) async fn send(&self, message: &AlarmMessage) -> Result<(), AlarmFailure> {
+        let place = Place::of(&self.url).ok_or(AlarmFailure::Url)?;
+        let mut request = Request::post(place.path)
+            .header(HOST, place.server)
+            .header(USER_AGENT, "Havre")
+            .header(CONTENT_TYPE, "application/json");
+        if let Some(account) = place.account.map(|account| BASE64_STANDARD.encode(account)) {
+            request = request.header(AUTHORIZATION, format!("Basic {account}"));
+        }
+        let request = request.body(Full::from(body(self.format, message).to_string()));
+        let request = request.map_err(|_| AlarmFailure::Url)?;
+        let stream = TcpStream::connect(&place.socket).await.map_err(AlarmFailure::unreachable)?;
+        let answer = if place.scheme == "https" {
+            let name = ServerName::try_from(place.socket.0).map_err(|_| AlarmFailure::Url)?;
+            let stream = self.connector().await?.connect(name, stream).await;
+            exchange(stream.map_err(AlarmFailure::encryption)?, request).await
+        } else {
+            exchange(stream, request).await
+        };
+        // The body of a refusal is not told: many repeat the address.
+        let status = answer.map_err(AlarmFailure::unreachable)?.status;
+        if status.is_success() { Ok(()) } else { Err(AlarmFailure::refused(status)) }
+    }
+
+    async fn connector(&self) -> Result<TlsConnector, AlarmFailure> {
+        let system = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(system.map_err(AlarmFailure::encryption)?.certs);
+        roots.add_parsable_certificates(authorities(&self.authority)?);
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(AlarmFailure::encryption)?;
+        Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
+    }
+}
+
+fn body(format: WebhookFormat, message: &AlarmMessage) -> Value {
+    let lines = [&message.title].into_iter().chain(&message.lines).map(String::as_str);
+    match format {
+        WebhookFormat::Text => {
+            // Chat services read `<...>` as a link or as a call to everybody.
+            let text = lines.collect::<Vec<_>>().join("\n").replace('&', "&amp;");
+            let mut body = json!(message);
+            body["text"] = text.replace('<', "&lt;").replace('>', "&gt;").into();
+            body
+        }
+        WebhookFormat::Card => {
+            // Unlike a TextBlock, a TextRun is not read as Markdown.
+            let run = |line| json!({ "type": "TextRun", "text": line });
+            let block = |line| json!({ "type": "RichTextBlock", "inlines": [run(line)] });
+            let blocks: Vec<Value> = lines.map(block).collect();
+            json!({ "type": "message", "attachments": [{
+                "contentType": "application/vnd.microsoft.card.adaptive",
+                "content": { "type": "AdaptiveCard", "version": "1.2", "body": blocks },
+            }] })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_of_a_script_stays_text_in_a_chat() {
+        let lines = vec!["<!channel> &".to_owned()];
+        let message = AlarmMessage { title: "db".to_owned(), lines, ..AlarmMessage::default() };
+        assert_eq!(body(WebhookFormat::Text, &message)["text"], "db\n&lt;!channel&gt; &amp;");
+        let card = &body(WebhookFormat::Card, &message)["attachments"][0]["content"];
+        assert_eq!(card["body"][1]["inlines"][0]["text"], "<!channel> &");
+    }
+}

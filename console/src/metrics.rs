@@ -1,0 +1,127 @@
+//! `/metrics` for Prometheus. Each node gives the verdicts as it sees them, and its own state.
+//! `console/monitoring` has alert rules and a dashboard for them.
+
+mod families;
+mod sheet;
+
+use axum::{extract::State, http::header::CONTENT_TYPE, response::IntoResponse, routing::get};
+use havre_core::{
+    resource::ResourceState,
+    status::{FarmStatus, MemberStanding, ModuleStatus, Phase, State as Role},
+    verdict::{Protection, Responsible},
+};
+use x509_parser::pem::parse_x509_pem;
+
+use self::{families::MetricFamily as M, sheet::MetricSheet};
+use crate::{
+    access, alarms,
+    picture::{ClusterPicture, NodeAnswer},
+    routes::{Operation, RouteTable},
+    service::{Console, ConsoleState},
+    visit::AccountRole,
+};
+
+pub(crate) fn routes(table: &mut RouteTable) {
+    let operation = Operation::get("/metrics", "Verdicts and this node's state, for Prometheus.");
+    let operation = operation.open_to(AccountRole::Monitor).answers_media("text/plain");
+    table.interface(operation, get(scrape));
+}
+
+async fn scrape(State(console): ConsoleState) -> impl IntoResponse {
+    let (mut sheet, picture) = (MetricSheet::default(), console.picture());
+    of_console(&mut sheet, &console);
+    of_cluster(&mut sheet, &picture);
+    // A daemon that hangs has no state rather than an old one.
+    if let Some(own) = picture.node(console.own_name()).and_then(|own| own.current()) {
+        let node = &own.snapshot.node;
+        sheet.put(M::Problems, &[], node.problems.len() as f64);
+        if let Some(answers) = node.witness {
+            sheet.put(M::Witness, &[], answers);
+        }
+        node.modules.iter().for_each(|module| of_module(&mut sheet, own, module));
+    }
+    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], sheet.to_string())
+}
+
+fn of_console(sheet: &mut MetricSheet, console: &Console) {
+    sheet.put(M::Build, &[console.own_name(), env!("CARGO_PKG_VERSION")], 1);
+    if let Ok((_, pem)) = parse_x509_pem(console.membership.bundle().certificate.as_bytes())
+        && let Ok(own) = pem.parse_x509()
+    {
+        sheet.put(M::CertificateEnd, &["cluster"], own.validity().not_after.timestamp() as f64);
+    }
+    if let Some(shown) = access::certificate::shown(console) {
+        sheet.put(M::CertificateEnd, &["console"], shown.ends_ms as f64 / 1e3);
+    }
+    for receiver in alarms::channels(console).keys() {
+        let counts = console.alarms.counts(receiver);
+        sheet.put(M::AlarmsSent, &[receiver], counts.sent as f64);
+        sheet.put(M::AlarmFailures, &[receiver], counts.failed_attempts as f64);
+        sheet.put(M::AlarmsGivenUp, &[receiver], counts.given_up as f64);
+    }
+}
+
+fn of_cluster(sheet: &mut MetricSheet, picture: &ClusterPicture) {
+    for module in &picture.modules {
+        let (name, verdict) = (module.name.as_str(), &module.verdict);
+        for protection in Protection::ALL {
+            sheet.put(M::Verdict, &[name, protection.word()], protection == verdict.protection);
+        }
+        sheet.put(M::VerdictSince, &[name], module.since_ms as f64 / 1e3);
+        let is_handled = matches!(verdict.responsible, Responsible::Nobody | Responsible::Havre);
+        sheet.put(M::NeedsPerson, &[name], !is_handled);
+        for node in &module.members {
+            sheet.put(M::Serving, &[name, node], verdict.serving.contains(node));
+        }
+    }
+    for node in &picture.nodes {
+        sheet.put(M::NodeAnswers, &[&node.name], node.current().is_some());
+        let Some(answer) = &node.answer else { continue };
+        sheet.put(M::AnswerAge, &[&node.name], answer.confirmed.elapsed().as_secs_f64());
+        if let Some(offset_ms) = answer.clock_offset_ms {
+            sheet.put(M::ClockOffset, &[&node.name], offset_ms as f64 / 1e3);
+        }
+    }
+}
+
+fn of_module(sheet: &mut MetricSheet, own: &NodeAnswer, module: &ModuleStatus) {
+    let name = module.name.as_str();
+    for role in [Role::Stop, Role::Wait, Role::Alone, Role::Prim, Role::Second, Role::Up] {
+        sheet.put(M::State, &[name, &role.to_string()], role == module.state);
+    }
+    sheet.put(M::Ready, &[name], module.phase == Phase::Ready);
+    sheet.put(M::StateSince, &[name], (own.wall_ms(module.since) / 1_000) as f64);
+    sheet.put(M::Starts, &[name], module.starts as f64);
+    for peer in &module.peers {
+        sheet.put(M::PeerHeard, &[name, &peer.name], peer.alive);
+        for (_, network, up) in &peer.links {
+            sheet.put(M::LinkUp, &[name, &peer.name, network], *up);
+        }
+    }
+    for resource in &module.checks.resources {
+        if matches!(resource.state, ResourceState::Up | ResourceState::Down) {
+            let is_up = resource.state == ResourceState::Up;
+            sheet.put(M::ResourceUp, &[name, &resource.name.to_string()], is_up);
+        }
+    }
+    let switches = &module.checks.switches;
+    sheet.put(M::ChecksOn, &[name], switches.errd && switches.checker);
+    sheet.put(M::Detections, &[name], module.checks.guard.count);
+    if let Some(farm) = &module.farm {
+        return of_farm(sheet, name, farm);
+    }
+    let resync = module.resync.unwrap_or_default();
+    sheet.put(M::UpToDate, &[name], module.up_to_date);
+    sheet.put(M::ResyncSize, &[name], resync.bytes_total as f64);
+    sheet.put(M::ResyncDone, &[name], resync.bytes_done as f64);
+    sheet.put(M::KeptAside, &[name], module.kept_aside.len() as f64);
+}
+
+fn of_farm(sheet: &mut MetricSheet, name: &str, farm: &FarmStatus) {
+    let sharing = farm.members.iter().filter(|member| member.standing == MemberStanding::Sharing);
+    sheet.put(M::FarmMembers, &[name], sharing.count() as f64);
+    sheet.put(M::FarmConnections, &[name], farm.connections);
+    for group in &farm.groups {
+        sheet.put(M::FarmShare, &[name, &group.name], f64::from(group.share) / 256.0);
+    }
+}
