@@ -5,11 +5,16 @@ use std::{fmt, path::Path, process::ExitCode, str::FromStr};
 use anyhow::Result;
 use clap::Args;
 
-use super::Commands;
+use super::{
+    Commands,
+    witness::{self, WitnessArgs},
+};
 use crate::{
     admin::{health::HEALTH_PORT_DEFAULT, remote::ADMIN_PORT_DEFAULT},
+    cluster::ClusterError,
     daemon::{self, CONSOLE_PORT_DEFAULT, Ports},
     events::trace::{self, TraceFormat},
+    witness::disk,
 };
 
 #[derive(Debug, Args)]
@@ -74,6 +79,14 @@ pub(super) fn run(commands: &impl Commands, dir: &Path, args: &DaemonArgs) -> Re
     let (health, admin) = (args.health_port.0, args.admin_port.0);
     // A site may have given the console's default port to one of the others.
     let console = args.console_port.0.filter(|port| ![health, admin].contains(&Some(*port)));
-    daemon::run(&commands.platform()?, dir, Ports { health, admin, console })?;
-    Ok(ExitCode::SUCCESS)
+    let platform = commands.platform()?;
+    let Err(error) = daemon::run(&platform, dir, Ports { health, admin, console }) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    // All machines are installed alike; the set-up decides which of them is the witness.
+    let is_no_node = matches!(error.downcast_ref(), Some(ClusterError::NotMember(_)));
+    if is_no_node && console.is_some() && !disk::clusters(dir)?.is_empty() {
+        return witness::run(dir, &WitnessArgs::usual(args.trace), &platform);
+    }
+    Err(error)
 }

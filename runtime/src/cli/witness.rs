@@ -31,6 +31,13 @@ pub(super) struct WitnessArgs {
     pub(super) trace: TraceFormat,
 }
 
+impl WitnessArgs {
+    /// On the usual port of every address.
+    pub(super) const fn usual(trace: TraceFormat) -> Self {
+        Self { listen: None, trace }
+    }
+}
+
 pub(super) fn run<P: Platform>(dir: &Path, args: &WitnessArgs, platform: &P) -> Result<ExitCode> {
     let _lock = StateLock::take(dir)?;
     let clusters = disk::clusters(dir)?;
