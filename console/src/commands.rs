@@ -14,6 +14,8 @@ enum ConsoleArguments {
     /// Who is told, by e-mail, webhook or SNMP trap, when a verdict changes.
     #[command(subcommand)]
     Alarm(crate::alarms::command::AlarmCommand),
+    /// Show this machine's setup code, connect servers, and protect an application.
+    Setup(crate::setup::terminal::SetupCommand),
     /// Accounts, addresses and certificates of the web console.
     #[command(subcommand)]
     Console(crate::access::command::AccessCommand),
@@ -24,6 +26,7 @@ fn run(state_dir: &Path, matches: &ArgMatches) -> Result<ExitCode> {
     runtime.block_on(async {
         match ConsoleArguments::from_arg_matches(matches)? {
             ConsoleArguments::Alarm(command) => command.run(state_dir).await,
+            ConsoleArguments::Setup(command) => command.run(state_dir).await,
             ConsoleArguments::Console(command) => command.run(state_dir).await,
         }
     })

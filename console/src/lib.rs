@@ -31,8 +31,17 @@ mod routes;
 mod servers;
 mod service;
 mod settings;
+mod setup;
 mod shared;
 mod visit;
 mod words;
 
-pub use self::{commands::COMMANDS, routes::openapi::openapi, service::start};
+pub use self::{
+    commands::COMMANDS,
+    routes::openapi::openapi,
+    service::start,
+    setup::{
+        joining::await_cluster,
+        machine::{AddressUse, ServiceFacts, SetupMachine},
+    },
+};

@@ -43,6 +43,7 @@ impl RouteTable {
         crate::picture::watcher::routes(&mut table);
         crate::servers::routes(&mut table);
         crate::settings::routes(&mut table);
+        crate::setup::routes(&mut table);
         crate::shared::exchange::routes(&mut table);
         openapi::routes(&mut table);
         table

@@ -16,12 +16,16 @@ use havre_runtime::{
 };
 use tokio::sync::watch;
 
-use crate::{picture::ClusterPicture, routes::RouteTable, shared::SharedSettings};
+use crate::{
+    picture::ClusterPicture, routes::RouteTable, setup::machine::SetupMachine,
+    shared::SharedSettings,
+};
 
 pub(crate) struct Console {
     /// The daemon's inbox, clock, log and neighbours.
     pub(crate) api: Api,
     pub(crate) membership: ClusterMembership,
+    pub(crate) machine: &'static dyn SetupMachine,
     pub(crate) ports: Ports,
     pub(crate) pictures: watch::Sender<Arc<ClusterPicture>>,
     pub(crate) machines: crate::servers::facts::MachineCache,
@@ -39,7 +43,10 @@ pub(crate) type ConsoleState = State<Arc<Console>>;
 ///
 /// # Errors
 /// The shared settings cannot be read, or no thread can be started.
-pub fn start(context: ConsoleContext) -> Result<RunningConsole> {
+pub fn start(
+    context: ConsoleContext,
+    machine: &'static dyn SetupMachine,
+) -> Result<RunningConsole> {
     let ConsoleContext { api, membership, ports } = context;
     let console = Arc::new(Console {
         shared: SharedSettings::open(&api.state_dir, &membership)?,
@@ -51,6 +58,7 @@ pub fn start(context: ConsoleContext) -> Result<RunningConsole> {
         history: Default::default(),
         api,
         membership,
+        machine,
         ports,
     });
     let table = RouteTable::whole();

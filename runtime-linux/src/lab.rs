@@ -421,7 +421,7 @@ impl LaboratoryMachine {
     /// # Errors
     /// The machine is off, or systemd cannot run here.
     pub fn start_services(&mut self, units: &[(String, String)]) -> io::Result<()> {
-        services::is_possible().map_err(io::Error::other)?;
+        services::is_possible().map_err(|why| io::Error::new(io::ErrorKind::Unsupported, why))?;
         let Some(boot) = &mut self.boot else {
             return Err(io::Error::other(format!("{} is off", self.name)));
         };

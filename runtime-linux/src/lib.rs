@@ -24,6 +24,7 @@ pub mod priority;
 pub mod probe;
 pub mod script;
 pub mod service;
+mod setup;
 pub mod tcp_reset;
 pub mod vip;
 pub mod volume;

@@ -21,7 +21,7 @@ use havre_core::{
 use havre_runtime::{
     agent::Inbox,
     cluster::ClusterMembership,
-    daemon::{ConsoleContext, DaemonContext, Platform, RunningConsole},
+    daemon::{ConsoleContext, DaemonContext, Platform, Ports, RunningConsole},
     modules::{InstalledModule, ModuleFolders},
     net::{PeerAddresses, Peers},
     transport::{tls::StreamSecurity, udp},
@@ -40,6 +40,7 @@ use crate::{
     os::{DataPath, LinuxOs, LinuxParts, script_place, virtual_addresses},
     priority,
     service::ServiceManager,
+    setup::LinuxMachine,
     vip::NodeAddresses,
     volume::{self, ConnectionSecurity, SyncTrust, VolumeHandle, VolumeSettings},
 };
@@ -219,7 +220,11 @@ impl Platform for LinuxPlatform {
     }
 
     fn console(&self, context: ConsoleContext) -> Result<Option<RunningConsole>> {
-        havre_console::start(context).map(Some)
+        havre_console::start(context, &LinuxMachine).map(Some)
+    }
+
+    async fn set_up(&self, state_dir: &Path, ports: Ports) -> Result<()> {
+        havre_console::await_cluster(state_dir, ports, &LinuxMachine, || self.ready()).await
     }
 
     fn ready(&self) {

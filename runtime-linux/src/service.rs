@@ -20,7 +20,7 @@ use std::{
 
 use tracing::warn;
 
-pub(crate) use self::systemctl::systemctl;
+pub(crate) use self::systemctl::{answer, systemctl};
 
 /// The unit of the daemon, unless its control group names another.
 const UNIT: &str = "havre.service";

@@ -7,7 +7,7 @@
 
 mod commands;
 mod draft;
-mod fill;
+pub mod fill;
 mod fit;
 mod folder;
 mod history;

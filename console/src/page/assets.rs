@@ -18,6 +18,7 @@ const STYLES: &str = joined! {
     "console.css",
     "settings.css",
     "history.css",
+    "setup.css",
 };
 const SCRIPT: &str = joined! {
     "console.js",

@@ -22,7 +22,8 @@ pub(crate) fn systemctl(words: &[&str], limit: Duration) -> Result<String, Strin
     answer("systemctl", words, limit)
 }
 
-fn answer(program: &str, words: &[&str], limit: Duration) -> Result<String, String> {
+/// As [`systemctl`], of any program.
+pub(crate) fn answer(program: &str, words: &[&str], limit: Duration) -> Result<String, String> {
     let order = || format!("{program} {}", words.join(" "));
     let failed = |error: io::Error| format!("{program}: {error}");
     // In memory and not in pipes: a full pipe would hold the program up for ever.

@@ -8,7 +8,7 @@ use super::ModuleError;
 ///
 /// # Errors
 /// [`ModuleError::NoMacro`]: the text has no macro of such a name.
-pub(super) fn filled(text: &str, values: &[(String, String)]) -> Result<String, ModuleError> {
+pub fn filled(text: &str, values: &[(String, String)]) -> Result<String, ModuleError> {
     let mut text = text.to_owned();
     for (name, value) in values {
         let places = macros(&text);
@@ -17,14 +17,18 @@ pub(super) fn filled(text: &str, values: &[(String, String)]) -> Result<String, 
         let Some(place) = place else {
             return Err(ModuleError::NoMacro { name: name.clone(), known: known() });
         };
-        let value = value.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
-        text.replace_range(place, &value.replace('\'', "&apos;"));
+        text.replace_range(place, &escaped(value));
     }
     Ok(text)
 }
 
+/// A value as it stands between quotes of either kind.
+pub fn escaped(value: &str) -> String {
+    value.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;").replace('\'', "&apos;")
+}
+
 /// The macros of a configuration: name, and where the value stands.
-fn macros(text: &str) -> Vec<(String, std::ops::Range<usize>)> {
+pub fn macros(text: &str) -> Vec<(String, std::ops::Range<usize>)> {
     let mut found = Vec::new();
     let mut at = 0;
     while let Some(start) = text[at..].find('<').map(|offset| at + offset) {

@@ -1,0 +1,204 @@
+//! The applications that the set-up knows: one row of [`APPLICATIONS`] each, with a template from
+//! `modules/` that is part of the program.
+
+mod postgresql;
+
+use std::path::Path;
+
+use havre_core::config::module::ServiceMode;
+use havre_runtime::package::{CONFIGURATION, Package, PackedFile};
+
+use super::{
+    checks::SetupChecks,
+    question::{AnswerKind, SetupQuestion, SetupValues},
+    words,
+};
+use crate::words::Language;
+
+pub(super) struct KnownApplication {
+    /// Its name in commands, and that of its module unless another is given.
+    pub(super) key: &'static str,
+    pub(super) title: fn(Language) -> String,
+    pub(super) about: fn(Language) -> String,
+    pub(super) mode: ServiceMode,
+    /// Path and text of each file.
+    template: &'static [(&'static str, &'static str)],
+    /// Name, kind and usual answer. A macro of that name in the template gets the answer.
+    questions: &'static [(&'static str, AnswerKind, &'static str)],
+    /// Writes into the configuration what no macro can hold.
+    pub(super) adapt: fn(String, &SetupValues) -> String,
+    /// The answers that this machine suggests, if the application is installed. Blocks.
+    pub(super) find: fn() -> Option<SetupValues>,
+    pub(super) needs: fn(&SetupValues) -> ApplicationNeeds,
+    /// Checks beyond those that follow from its needs.
+    pub(super) check: fn(&mut SetupChecks<'_>),
+}
+
+/// What an application needs on each server, besides its module's folders and addresses.
+#[derive(Debug, Default)]
+pub(super) struct ApplicationNeeds {
+    /// Its program, and the option for which that tells its version.
+    pub(super) program: Option<(String, &'static str)>,
+    pub(super) services: Vec<(String, ServicePart)>,
+    /// Files of settings that are not replicated, and should be equal.
+    pub(super) files: Vec<String>,
+}
+
+/// What a service is to a module. None of them may start at boot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ServicePart {
+    /// The module starts and stops it.
+    Used,
+    /// The module runs the program instead, and stops what of the service is in its way.
+    Replaced,
+    /// It holds the module's port: the set-up stops it.
+    InTheWay,
+}
+
+macro_rules! template {
+    ($module:literal: $($script:literal),*) => {
+        &[
+            (CONFIGURATION, template!($module, "conf/userconfig.xml")),
+            $((concat!("bin/", $script), template!($module, concat!("bin/", $script))),)*
+        ]
+    };
+    ($module:literal, $file:expr) => {
+        include_str!(concat!("../../../modules/", $module, "/", $file))
+    };
+}
+
+const ADDRESS: (&str, AnswerKind, &str) = ("VIRTUAL_IP", AnswerKind::Address, "");
+const SERVICES: (&str, AnswerKind, &str) = ("SERVICES", AnswerKind::Services, "");
+const NGINX: &str = "/usr/sbin/nginx";
+
+pub(super) static APPLICATIONS: &[KnownApplication] = &[
+    KnownApplication {
+        key: "postgresql",
+        title: |_| "PostgreSQL".to_owned(),
+        about: words::about_postgresql,
+        mode: ServiceMode::Mirror,
+        template: template!("postgresql": "postgresql.sh", "prestart", "start_prim", "stop_prim"),
+        questions: &[
+            ADDRESS,
+            ("PGDATA", AnswerKind::Folder, ""),
+            ("VERSION", AnswerKind::Version, ""),
+            ("PGPORT", AnswerKind::Port, "5432"),
+        ],
+        adapt: |text, _| text,
+        find: postgresql::find,
+        needs: postgresql::needs,
+        check: postgresql::check,
+    },
+    KnownApplication {
+        key: "nginx",
+        title: words::web_site,
+        about: words::about_web_site,
+        mode: ServiceMode::Mirror,
+        template: template!("nginx": "nginx.sh", "prestart", "start_prim", "stop_prim"),
+        questions: &[
+            ADDRESS,
+            ("SITE", AnswerKind::Folder, "/var/www/html"),
+            ("PORT", AnswerKind::Port, "80"),
+        ],
+        adapt: |text, _| text,
+        find: || Path::new(NGINX).exists().then(SetupValues::new),
+        needs: |_| ApplicationNeeds {
+            program: Some((NGINX.to_owned(), "-v")),
+            services: vec![("nginx".to_owned(), ServicePart::InTheWay)],
+            files: Vec::new(),
+        },
+        check: |checks| checks.warn(words::own_nginx_settings(checks.language)),
+    },
+    KnownApplication {
+        key: "farm",
+        title: words::web_farm,
+        about: words::about_web_farm,
+        mode: ServiceMode::Farm,
+        template: template!(
+            "farm": "check_services", "prestart", "services.sh", "start_both", "stop_both"
+        ),
+        questions: &[ADDRESS, SERVICES, ("PORTS", AnswerKind::Ports, "80,443")],
+        adapt: |text, values| repeated(&text, "<rule ", "80", &values["PORTS"]),
+        find: web_server,
+        needs: named_services,
+        check: |_| {},
+    },
+    KnownApplication {
+        key: "service",
+        title: words::any_service,
+        about: words::about_any_service,
+        mode: ServiceMode::Mirror,
+        template: template!(
+            "mirror": "check_services", "prestart", "services.sh", "start_prim", "stop_prim"
+        ),
+        questions: &[ADDRESS, SERVICES, ("FOLDERS", AnswerKind::Folders, "")],
+        adapt: |text, values| {
+            let lines = text.split_inclusive('\n');
+            let text: String = lines.filter(|line| !line.contains("\"DIRECTORY\"")).collect();
+            repeated(&text, "<replicated ", "%DIRECTORY%", &values["FOLDERS"])
+        },
+        find: || None,
+        needs: named_services,
+        check: |_| {},
+    },
+];
+
+impl KnownApplication {
+    pub(super) fn named(key: &str) -> Option<&'static Self> {
+        APPLICATIONS.iter().find(|application| application.key == key)
+    }
+
+    pub(super) fn package(&self) -> Package {
+        let files = self.template.iter().map(|&(path, text)| {
+            (path.to_owned(), PackedFile { bytes: text.into(), executable: text.starts_with("#!") })
+        });
+        Package { files: files.collect(), notices: Vec::new() }
+    }
+
+    pub(super) fn questions(&self) -> Vec<SetupQuestion> {
+        let all = self.questions.iter();
+        all.map(|&(name, kind, usual)| SetupQuestion {
+            name: name.into(),
+            kind,
+            usual: usual.into(),
+        })
+        .collect()
+    }
+}
+
+fn web_server() -> Option<SetupValues> {
+    let mut servers = ["nginx", "apache2", "httpd"].into_iter();
+    let server = servers.find(|name| Path::new("/usr/sbin").join(name).exists())?;
+    Some([(SERVICES.0.to_owned(), server.to_owned())].into())
+}
+
+fn named_services(values: &SetupValues) -> ApplicationNeeds {
+    let services = values[SERVICES.0].split(',').map(|name| (name.to_owned(), ServicePart::Used));
+    ApplicationNeeds { services: services.collect(), ..ApplicationNeeds::default() }
+}
+
+/// Replaces the lines of an element by one for each entry of `list`, made after that with `sample`.
+fn repeated(text: &str, element: &str, sample: &str, list: &str) -> String {
+    let lines = |line: &str| match (line.contains(element), line.contains(sample)) {
+        (false, _) => line.to_owned(),
+        (true, false) => String::new(),
+        (true, true) => list.split(',').map(|entry| line.replace(sample, entry)).collect(),
+    };
+    text.split_inclusive('\n').map(lines).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_template_has_all_files_of_its_module() {
+        let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules");
+        for application in APPLICATIONS {
+            let folder = modules.join(application.key.replace("service", "mirror"));
+            let mut files = Package::of_folder(&folder).expect("a module").files;
+            files.remove("README.md");
+            assert!(files.keys().eq(application.package().files.keys()), "{}", application.key);
+        }
+    }
+}

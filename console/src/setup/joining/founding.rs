@@ -1,0 +1,189 @@
+//! Makes a cluster of this machine and those that it invites: `havre cluster init` here and `havre
+//! cluster join` there. Until this machine's own bundle is installed no machine has joined, and
+//! everything can be given again; from then on the others follow without help.
+
+use std::{net::IpAddr, path::Path};
+
+use futures_util::future::join_all;
+use havre_runtime::{
+    admin::NodeDescription,
+    cluster::{self, ClusterMembership, NewCluster, bundle::WITNESS_NAME},
+};
+use tracing::warn;
+
+use super::{
+    code::SetupCode,
+    handshake::{self, HandshakeError, ProvenMachine},
+    invitation::InvitationStep,
+    words,
+};
+use crate::{
+    access::{self, accounts},
+    service::now_ms,
+    setup::{SetupRefusal, SetupResult, blocking},
+    shared::SharedSettings,
+    visit::AccountRole,
+    words::Language,
+};
+
+/// Leaves room for a number in a label of a certificate.
+const NAME_CHARS_MAX: usize = 40;
+
+#[derive(Clone)]
+pub(in crate::setup) struct InvitedMachine {
+    address: String,
+    code: SetupCode,
+}
+
+pub(in crate::setup) struct ClusterFounding<'a> {
+    pub(in crate::setup) state_dir: &'a Path,
+    /// Of the console, on every machine.
+    pub(in crate::setup) port: u16,
+    pub(in crate::setup) language: Language,
+    pub(in crate::setup) servers: Vec<InvitedMachine>,
+    pub(in crate::setup) witness: Option<InvitedMachine>,
+    /// Name and password of the first account.
+    pub(in crate::setup) admin: (&'a str, &'a str),
+}
+
+impl InvitedMachine {
+    pub(in crate::setup) fn typed(l: Language, address: &str, code: &str) -> SetupResult<Self> {
+        let address = host_in(address).ok_or_else(|| words::bad_address(l, address))?.to_owned();
+        let code = SetupCode::typed(code).ok_or_else(|| words::wrong_code(l, &address))?;
+        Ok(Self { address, code })
+    }
+}
+
+/// People also paste all that `havre setup` prints: `https://192.0.2.12:9452`.
+fn host_in(typed: &str) -> Option<&str> {
+    let text = typed.trim().trim_start_matches("https://").trim_end_matches('/');
+    let host = match text.strip_prefix('[') {
+        Some(rest) => rest.split_once(']')?.0,
+        None if text.parse::<IpAddr>().is_ok() => text,
+        None => text.split(':').next()?,
+    };
+    let is_plain = host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c));
+    (is_plain && !host.is_empty()).then_some(host)
+}
+
+impl ClusterFounding<'_> {
+    /// Returns the `Set-Cookie` value of the admin's first session.
+    pub(in crate::setup) async fn run(&self) -> SetupResult<String> {
+        let l = self.language;
+        accounts::check(self.admin.0, self.admin.1).map_err(|error| error.sentence(l))?;
+        let cookie = self.until_installed().await;
+        let (cluster, cookie) = cookie.map_err(|why| words::nothing_joined(l, why))?;
+        let confirm = |machine| self.visit(machine, Some(InvitationStep::Confirm { cluster }));
+        let confirming: Vec<_> = self.invited().map(confirm).collect();
+        for error in join_all(confirming).await.into_iter().filter_map(Result::err) {
+            warn!(%error, "that machine joins as soon as it reaches this one");
+        }
+        Ok(cookie)
+    }
+
+    /// In the order of their bundles.
+    fn invited(&self) -> impl Iterator<Item = &InvitedMachine> {
+        self.servers.iter().chain(&self.witness)
+    }
+
+    async fn until_installed(&self) -> SetupResult<(u64, String)> {
+        let NewCluster { own, others } = self.create(&self.greet().await?)?;
+        own.check_installable(self.state_dir, false).map_err(SetupRefusal::quoting)?;
+        for (machine, bundle) in self.invited().zip(others) {
+            let bundle = bundle.text().expose().clone();
+            self.visit(machine, Some(InvitationStep::Offer { bundle })).await?;
+        }
+        let cookie = self.first_admin(&own).await.map_err(SetupRefusal::quoting)?;
+        let (cluster, dir) = (own.cluster().0, self.state_dir.to_owned());
+        blocking(move || own.install(&dir, false)).await?;
+        Ok((cluster, cookie))
+    }
+
+    async fn greet(&self) -> SetupResult<Vec<ProvenMachine>> {
+        let mut all = Vec::new();
+        for machine in self.invited() {
+            let proven = self.visit(machine, None).await?;
+            // By its code, because one machine may have several addresses.
+            let is_twice = self.invited().take(all.len()).any(|other| other.code == machine.code);
+            if is_twice || proven.address == proven.own_address || proven.address.is_loopback() {
+                return Err(words::named_twice(self.language, &machine.address).into());
+            }
+            all.push(proven);
+        }
+        Ok(all)
+    }
+
+    fn create(&self, proven: &[ProvenMachine]) -> SetupResult<NewCluster> {
+        let (servers, witness) = proven.split_at(self.servers.len());
+        let second = servers.first().ok_or_else(|| words::needs_second(self.language))?;
+        let mut all = vec![(NodeDescription::own().host, second.own_address)];
+        all.extend(servers.iter().map(|server| (server.host.clone(), server.address)));
+        let names = node_names(all.iter().map(|(host, _)| host.as_str()));
+        let mut xml = "<cluster>\n  <lans>\n    <lan name=\"default\">\n".to_owned();
+        for (name, (_, address)) in names.iter().zip(&all) {
+            xml += &format!("      <node name=\"{name}\" addr=\"{address}\"/>\n");
+        }
+        xml += "    </lan>\n  </lans>\n";
+        xml.extend(witness.iter().map(|one| format!("  <witness addr=\"{}\"/>\n", one.address)));
+        xml += "</cluster>\n";
+        cluster::create(Path::new("cluster.xml"), &xml, &names[0], now_ms())
+            .map_err(SetupRefusal::quoting)
+    }
+
+    async fn first_admin(&self, own: &ClusterMembership) -> anyhow::Result<String> {
+        let ((name, password), shared) = (self.admin, SharedSettings::open(self.state_dir, own)?);
+        accounts::create(&shared, name, AccountRole::Admin, password).await?;
+        Ok(access::hand_over(self.state_dir, own, &shared, name).await?)
+    }
+
+    async fn visit(
+        &self,
+        InvitedMachine { address, code }: &InvitedMachine,
+        step: Option<InvitationStep>,
+    ) -> SetupResult<ProvenMachine> {
+        let l = self.language;
+        let visited = handshake::visit((address, self.port), code, step).await;
+        Ok(visited.map_err(|error| match error {
+            HandshakeError::Unreachable(why) => words::unreachable(l, address, why, self.port),
+            HandshakeError::WrongCode => words::wrong_code(l, address),
+            HandshakeError::NotWaiting => words::not_waiting(l, address),
+            HandshakeError::Refused(why) => crate::setup::words::failed_on(l, address, why),
+        })?)
+    }
+}
+
+/// The host names without their domains. If they do not tell the nodes apart, all are numbered.
+fn node_names<'a>(hosts: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let plain = |host: &str| {
+        let signs = host.chars().take_while(|c| *c != '.');
+        let signs = signs.filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(NAME_CHARS_MAX);
+        let name = signs.collect::<String>().trim_matches('-').to_ascii_lowercase();
+        let is_useless = ["localhost", WITNESS_NAME].contains(&name.as_str());
+        if is_useless || !name.contains(char::is_alphabetic) { "server".to_owned() } else { name }
+    };
+    let names: Vec<String> = hosts.map(plain).collect();
+    if (0..names.len()).all(|at| !names[..at].contains(&names[at])) {
+        return names;
+    }
+    names.iter().zip(1..).map(|(name, number)| format!("{name}-{number}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_host_names_become_distinct_plain_names() {
+        let names = |hosts: &str| node_names(hosts.split(' ')).join(" ");
+        assert_eq!(names("SRV-A.example.org \"/><b>"), "srv-a b");
+        assert_eq!(names("db db db-1"), "db-1 db-2 db-1-3");
+        assert_eq!(names("witness localhost 東京"), "server-1 server-2 server-3");
+    }
+
+    #[test]
+    fn an_address_is_read_as_it_was_printed_or_typed() {
+        assert_eq!(host_in(" https://192.0.2.1:9452/ "), Some("192.0.2.1"));
+        assert_eq!(host_in("https://[2001:db8::1]:9452"), host_in("2001:db8::1"));
+        assert_eq!([host_in(""), host_in("a b")], [None, None]);
+    }
+}

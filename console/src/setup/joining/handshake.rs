@@ -1,0 +1,182 @@
+//! The first server's connection to a machine that it invites. No certificate is known yet, so each
+//! side proves the code over the key that TLS exports; a machine between them would have two
+//! connections with two keys. Nothing secret is sent before the other side's proof has come.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{
+    Request, StatusCode,
+    body::Bytes,
+    client::conn::http1::{self, SendRequest},
+};
+use hyper_util::rt::TokioIo;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::{self, WebPkiSupportedAlgorithms},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsConnector;
+
+use super::{
+    BODY_BYTES_MAX,
+    code::{CodeProver, SetupCode},
+    invitation::{InvitationAnswer, InvitationRequest, InvitationStep, PATH},
+};
+use crate::access::listener::exported_key;
+
+const LIMIT: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub(super) enum HandshakeError {
+    Unreachable(anyhow::Error),
+    WrongCode,
+    /// What answers is no daemon that waits for a cluster.
+    NotWaiting,
+    Refused(String),
+}
+
+impl<E: Into<anyhow::Error>> From<E> for HandshakeError {
+    fn from(error: E) -> Self {
+        Self::Unreachable(error.into())
+    }
+}
+
+/// A machine that has proved its code.
+pub(super) struct ProvenMachine {
+    pub(super) host: String,
+    pub(super) address: IpAddr,
+    /// From which this machine reaches it.
+    pub(super) own_address: IpAddr,
+}
+
+/// Connects and exchanges the proofs; then takes the step, if there is one.
+pub(super) async fn visit(
+    place: (&str, u16),
+    code: &SetupCode,
+    step: Option<InvitationStep>,
+) -> Result<ProvenMachine, HandshakeError> {
+    let visiting = async {
+        let stream = TcpStream::connect(place).await?;
+        let (address, own_address) = (stream.peer_addr()?.ip(), stream.local_addr()?.ip());
+        let stream = connector()?.connect(address.into(), stream).await?;
+        let key = exported_key(stream.get_ref().1)?;
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        // It ends with the sender.
+        tokio::spawn(connection);
+        let request =
+            |step| InvitationRequest { proof: code.proof(CodeProver::Founder(key)), step };
+        let (host, proof) = ask(&mut sender, request(None)).await?;
+        if !code.is_proved(CodeProver::Invited(key), &proof) {
+            return Err(HandshakeError::WrongCode);
+        }
+        if step.is_some() {
+            ask(&mut sender, request(step)).await?;
+        }
+        Ok(ProvenMachine { host, address, own_address })
+    };
+    timeout(LIMIT, visiting).await?
+}
+
+/// Returns host name and proof of the other side.
+async fn ask(
+    sender: &mut SendRequest<Full<Bytes>>,
+    request: InvitationRequest,
+) -> Result<(String, String), HandshakeError> {
+    let request = Request::post(PATH)
+        .header("host", "havre")
+        .header("content-type", "application/json")
+        .body(serde_json::to_vec(&request)?.into())?;
+    sender.ready().await?;
+    let answer = sender.send_request(request).await?;
+    if answer.status() != StatusCode::OK {
+        return Err(HandshakeError::NotWaiting);
+    }
+    let body = Limited::new(answer.into_body(), BODY_BYTES_MAX).collect().await;
+    match serde_json::from_slice(&body.map_err(anyhow::Error::from_boxed)?.to_bytes()) {
+        Ok(InvitationAnswer::Done { host, proof }) => Ok((host, proof)),
+        Ok(InvitationAnswer::WrongCode) => Err(HandshakeError::WrongCode),
+        Ok(InvitationAnswer::Failed(why)) => Err(HandshakeError::Refused(why)),
+        Err(_) => Err(HandshakeError::NotWaiting),
+    }
+}
+
+/// TLS 1.3 only: in earlier versions two connections can be made to export the same key.
+fn connector() -> Result<TlsConnector, rustls::Error> {
+    let provider = Arc::new(crypto::ring::default_provider());
+    let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    Ok(Arc::new(config.with_no_client_auth()).into())
+}
+
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(message, certificate, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(message, certificate, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::{Json, Router, routing::post};
+    use hyper_util::service::TowerToHyperService;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_machine_that_only_repeats_the_proof_gets_no_bundle() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let tls = crate::access::certificate::unjoined(dir.path(), &[]).await.expect("made");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let port = listener.local_addr().expect("bound").port();
+        let repeat = async |Json(InvitationRequest { proof, step })| {
+            assert!(step.is_none());
+            Json(InvitationAnswer::Done { host: "b".to_owned(), proof })
+        };
+        tokio::spawn(async move {
+            let stream = tokio_rustls::TlsAcceptor::from(tls).accept(listener.accept().await?.0);
+            let service = TowerToHyperService::new(Router::new().route(PATH, post(repeat)));
+            let server = hyper::server::conn::http1::Builder::new();
+            anyhow::Ok(server.serve_connection(TokioIo::new(stream.await?), service).await?)
+        });
+        let step = Some(InvitationStep::Offer { bundle: "secret".to_owned() });
+        let visited = visit(("127.0.0.1", port), &SetupCode::random(), step).await;
+        assert!(matches!(visited, Err(HandshakeError::WrongCode)));
+    }
+}

@@ -1,0 +1,141 @@
+//! Steps 2 and 3: which application, and its few questions.
+
+use std::collections::BTreeMap;
+
+use axum::{
+    Form,
+    body::Bytes,
+    extract::{DefaultBodyLimit, Query},
+};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{DraftQuery, SetupStep};
+use crate::{
+    page::{
+        self,
+        answer::{FormAnswer, FormResult},
+        parts::{Tone, command, icon},
+    },
+    setup::{
+        applications::{APPLICATIONS, KnownApplication},
+        blocking,
+        plan::{SetupPlan, command_for, network_for},
+        protect,
+        question::AnswerKind,
+        site::SetupSite,
+        survey::FoundApplications,
+        words,
+    },
+    visit::Visit,
+};
+
+/// Each draft holds a copy. `havre setup --package` takes larger ones.
+pub(super) const UPLOAD_LIMIT: DefaultBodyLimit = DefaultBodyLimit::max(16 << 20);
+/// Before the name of a question in a form: a package may name its macros as it likes.
+const VALUE: &str = "value-";
+
+#[derive(Deserialize)]
+pub(super) struct ChosenApplication {
+    application: String,
+}
+
+pub(super) async fn list(visit: Visit) -> Markup {
+    let (l, site) = (visit.language, SetupSite::of(&visit));
+    let content = FoundApplications::on(&site).await.map(|found| {
+        html! {
+            form.card method="post" action="/setup" {
+                h1 { (words::what_to_protect(l)) }
+                div.columns { @for known in APPLICATIONS { (tile(&site, known, &found)) } }
+                (command(l, "havre setup"))
+            }
+            form.card method="post" action="/setup/package" data-upload {
+                label {
+                    (words::package(l))
+                    span.help { (words::about_package(l)) }
+                    input type="file" name="package" accept=".safe,.zip" required;
+                }
+                div.acts { button { (words::use_package(l)) } }
+            }
+        }
+    });
+    SetupStep::Application.page(&visit, content)
+}
+
+fn tile(site: &SetupSite, known: &KnownApplication, found: &FoundApplications) -> Markup {
+    let (l, is_possible) = (site.language, network_for(site, known.mode).is_some());
+    html! {
+        button.tile name="application" value=(known.key) disabled[!is_possible] {
+            strong.role { ((known.title)(l)) }
+            span.help { @if is_possible { ((known.about)(l)) } @else { (words::no_pair(l)) } }
+            @if let Some(servers) = found.servers(known) {
+                span.fact.small { (icon(Tone::Ok)) (words::found_on(l, servers)) }
+            }
+        }
+    }
+}
+
+pub(super) async fn choose(visit: Visit, Form(chosen): Form<ChosenApplication>) -> FormResult {
+    let site = SetupSite::of(&visit);
+    let known = KnownApplication::named(&chosen.application);
+    let known = known.ok_or_else(|| page::words::not_found(site.language, chosen.application))?;
+    let plan = SetupPlan::of(known, FoundApplications::on(&site).await?.values(known));
+    Ok(FormAnswer::GoTo(DraftQuery::save(&site, plan).await?.path("settings")))
+}
+
+pub(super) async fn upload(visit: Visit, package: Bytes) -> FormResult {
+    let plan = blocking(move || SetupPlan::of_package(&package, String::new())).await?;
+    Ok(FormAnswer::GoTo(DraftQuery::save(&SetupSite::of(&visit), plan).await?.path("settings")))
+}
+
+pub(super) async fn questions(visit: Visit, Query(draft): Query<DraftQuery>) -> Markup {
+    let site = SetupSite::of(&visit);
+    SetupStep::Settings.page(&visit, draft.plan(&site).await.map(|plan| form(&site, &plan, draft)))
+}
+
+fn form(site: &SetupSite, plan: &SetupPlan, draft: DraftQuery) -> Markup {
+    let l = site.language;
+    let title = plan.application.map_or_else(|| words::package(l), |known| (known.title)(l));
+    let servers: Vec<_> = site.nodes().iter().map(|node| site.address_of(node)).collect();
+    html! {
+        form.card method="post" action=(draft.path("settings")) autocomplete="off" {
+            h1 { (words::few_questions(l, title)) }
+            @for question in plan.questions(site) {
+                label {
+                    (question.label(l))
+                    input name={ (VALUE) (question.name) } value=(plan.answer(&question))
+                        required[question.kind != AnswerKind::Text] autocapitalize="none"
+                        spellcheck="false";
+                    span.help {
+                        (question.help(l))
+                        @if question.kind == AnswerKind::Address {
+                            " " (words::servers_have(l, servers.join(", ")))
+                        }
+                    }
+                }
+            }
+            label {
+                (words::name(l))
+                input name="name" value=(plan.name) required autocapitalize="none";
+                span.help { (words::name_help(l)) }
+            }
+            div.acts { button.main { (words::check(l)) } a.btn href="/setup" { (words::back(l)) } }
+            div.answer {}
+            (command(l, &format!("{} --set NAME=VALUE", command_for(plan.application))))
+        }
+    }
+}
+
+pub(super) async fn answer(
+    visit: Visit,
+    Query(draft): Query<DraftQuery>,
+    Form(mut fields): Form<BTreeMap<String, String>>,
+) -> FormResult {
+    let site = SetupSite::of(&visit);
+    let name = fields.remove("name").unwrap_or_default().trim().to_owned();
+    let value = |(key, value): (String, String)| Some((key.strip_prefix(VALUE)?.to_owned(), value));
+    let values = fields.into_iter().filter_map(value).collect();
+    let plan = SetupPlan { name, values, ..draft.plan(&site).await? };
+    protect::admit(&site, plan.clone()).await?;
+    Ok(FormAnswer::GoTo(DraftQuery::save(&site, plan).await?.path("check")))
+}

@@ -1,0 +1,79 @@
+//! Step 4: what was found on the servers, with buttons that correct it.
+
+use axum::{Form, extract::Query};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{DraftQuery, SetupStep};
+use crate::{
+    page::{
+        answer::{FormAnswer, FormResult},
+        parts::{Tone, command, fact},
+    },
+    setup::{checks::SetupFinding, repair, site::SetupSite, words},
+    visit::Visit,
+    words::Language,
+};
+
+#[derive(Deserialize)]
+pub(super) struct ChosenOffer {
+    offer: String,
+}
+
+pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Markup {
+    let (l, site) = (visit.language, SetupSite::of(&visit));
+    let content = draft.checked(&site).await.map(|checked| {
+        html! {
+            section.card {
+                h1 { (words::checked_on(l, checked.module.members.join(", "))) }
+                @for one in &checked.findings { (finding(l, one, draft)) }
+                @let passed = checked.check_passed(&site);
+                div.acts {
+                    @if passed.is_ok() {
+                        a #next .btn.main href=(draft.path("data")) { (words::go_on(l)) }
+                    } @else {
+                        button #next disabled aria-describedby="why" { (words::go_on(l)) }
+                    }
+                    a.btn href=(draft.path("check")) { (words::check_again(l)) }
+                    a.btn href=(draft.path("settings")) { (words::back(l)) }
+                }
+                @if let Err(why) = passed { p #why .help { (why.0) } }
+                (command(l, &format!("{} --check", checked.module.command())))
+            }
+        }
+    });
+    SetupStep::Check.page(&visit, content)
+}
+
+fn finding(l: Language, finding: &SetupFinding, draft: DraftQuery) -> Markup {
+    let sentence = fact(finding.tone, &finding.sentence);
+    if finding.tone == Tone::Ok {
+        return sentence;
+    }
+    html! {
+        form.srv method="post" action=(draft.path("check")) {
+            (sentence)
+            @if !finding.lines.is_empty() { pre { (finding.lines.join("\n")) } }
+            @for offer in &finding.offers {
+                div.acts {
+                    button name="offer" value=(offer.digest()) { (offer.label) }
+                    (command(l, &offer.command))
+                }
+            }
+        }
+    }
+}
+
+/// A browser only names an offer: what is done comes from the servers' own facts.
+pub(super) async fn repair(
+    visit: Visit,
+    Query(draft): Query<DraftQuery>,
+    Form(chosen): Form<ChosenOffer>,
+) -> FormResult {
+    let site = SetupSite::of(&visit);
+    let findings = draft.checked(&site).await?.findings;
+    let offer = findings.iter().flat_map(|f| &f.offers).find(|o| o.digest() == chosen.offer);
+    let offer = offer.ok_or_else(|| words::changed_meanwhile(site.language))?;
+    repair::make(&site, &offer.repairs).await?;
+    Ok(FormAnswer::GoTo(draft.path("check")))
+}

@@ -1,0 +1,72 @@
+//! Step 6: the verdict until it is "protected", and what to do then.
+
+use axum::extract::Path;
+use havre_core::{config::module::ServiceMode, verdict::Protection};
+use maud::{Markup, html};
+
+use super::SetupStep;
+use crate::{
+    page::{
+        self,
+        parts::{Tone, banner, command, fact},
+    },
+    picture::{ClusterPicture, ModulePicture, sentences},
+    setup::{plan::virtual_addresses, words},
+    visit::Visit,
+    words::Language,
+};
+
+pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Markup {
+    let (l, picture) = (visit.language, visit.console.picture());
+    let content = match picture.module(&name) {
+        Some(module) if module.verdict.protection == Protection::Protected => done(l, module),
+        Some(module) => under_way(l, &picture, module),
+        // The picture may be a moment behind the order.
+        None => banner(Tone::Off, &words::not_yet(l, &name), ""),
+    };
+    let region = html! { div #progress .stacked data-region aria-live="polite" { (content) } };
+    SetupStep::Protected.page(&visit, Ok(region))
+}
+
+fn under_way(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let (name, said) = (&module.name, sentences::of(l, picture, module));
+    let copy = module.members.iter().find_map(|node| picture.status(node, name)?.resync.as_ref());
+    html! {
+        (banner(Tone::Warn, &words::not_yet(l, name), &said.cause))
+        section.card {
+            @if let Some(copy) = copy {
+                progress aria-label=(words::step_data(l)) value=(copy.bytes_done)
+                    max=(copy.bytes_total.max(1)) {}
+                p { (words::goes_on_alone(l)) }
+            }
+            @if !said.remedy.is_empty() { p { (said.remedy) } }
+            a href={ "/modules/" (name) } { (words::details(l)) }
+            (command(l, &format!("havre state -m {name}")))
+        }
+    }
+}
+
+fn done(l: Language, module: &ModulePicture) -> Markup {
+    let (name, config) = (&module.name, module.installed.as_ref().map(|it| &it.config));
+    let can_move = config.is_some_and(|config| config.service.mode == ServiceMode::Mirror);
+    html! {
+        (banner(Tone::Ok, &words::is_protected(l, name), words::now_try(l)))
+        section.card {
+            h2 { (words::last_things(l)) }
+            @for address in config.map(virtual_addresses).unwrap_or_default() {
+                (fact(Tone::Warn, words::point_users(l, address)))
+            }
+            @for advice in &module.verdict.advice { (fact(Tone::Warn, sentences::advice(l, advice))) }
+            (fact(Tone::Off, html! { a href="/alarms" { (words::set_up_alarms(l)) } }))
+            (fact(Tone::Off, html! { a href="/trust" { (words::trust_console(l)) } }))
+            div.acts {
+                @if can_move {
+                    @let path = format!("/modules/{name}/actions/move");
+                    a.btn.main href=(path) { (words::try_takeover(l)) }
+                }
+                a.btn href="/" { (page::words::overview(l)) }
+            }
+            @if can_move { (command(l, &format!("havre swap -m {name}"))) }
+        }
+    }
+}

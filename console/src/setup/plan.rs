@@ -1,0 +1,191 @@
+//! What shall be protected and with which answers, and the module that this makes.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use havre_core::{
+    config::{
+        cluster::Lan,
+        error::Diagnostic,
+        module::{ModuleConfig, ServiceMode},
+    },
+    ids::ModuleId,
+};
+use havre_runtime::{
+    modules::{self, InstalledModule, ModuleError, ModuleFolders, fill},
+    package::{CONFIGURATION, Package},
+};
+
+use super::{
+    SetupRefusal, SetupResult,
+    applications::{ApplicationNeeds, KnownApplication},
+    blanks,
+    question::{SetupQuestion, SetupValues},
+    site::SetupSite,
+    words,
+};
+
+#[derive(Clone)]
+pub(super) struct SetupPlan {
+    /// `None`: somebody brought the package.
+    pub(super) application: Option<&'static KnownApplication>,
+    pub(super) package: Package,
+    /// Of the module.
+    pub(super) name: String,
+    /// As they were typed or found.
+    pub(super) values: SetupValues,
+}
+
+/// A plan whose answers are good.
+pub(super) struct PlannedModule {
+    pub(super) application: Option<&'static KnownApplication>,
+    pub(super) name: String,
+    pub(super) id: ModuleId,
+    /// One for each question.
+    pub(super) values: SetupValues,
+    /// Of `userconfig.xml`.
+    pub(super) text: String,
+    pub(super) zip: Vec<u8>,
+    pub(super) config: ModuleConfig,
+    pub(super) notices: Vec<Diagnostic>,
+    pub(super) members: Vec<String>,
+}
+
+impl SetupPlan {
+    pub(super) fn of(application: &'static KnownApplication, values: SetupValues) -> Self {
+        let (package, name) = (application.package(), application.key.to_owned());
+        Self { application: Some(application), package, name, values }
+    }
+
+    pub(super) fn of_package(bytes: &[u8], name: String) -> SetupResult<Self> {
+        let package = Package::read(bytes).map_err(SetupRefusal::quoting)?;
+        Ok(Self { application: None, package, name, values: SetupValues::new() })
+    }
+
+    fn text(&self) -> String {
+        let bytes = self.package.files.get(CONFIGURATION).map_or(&[][..], |file| &file.bytes);
+        String::from_utf8_lossy(bytes).into_owned()
+    }
+
+    fn blanks(&self, site: &SetupSite) -> Vec<blanks::PackageBlank> {
+        // Variables stand for themselves: their values change with the name that is being asked.
+        let names = modules::environment(&site.state_dir, &self.name).into_keys();
+        let environment: BTreeMap<_, _> = names.map(|n| (n.clone(), format!("%{n}%"))).collect();
+        blanks::of(&self.text(), site.membership.config(), &environment)
+    }
+
+    pub(super) fn questions(&self, site: &SetupSite) -> Vec<SetupQuestion> {
+        match self.application {
+            Some(application) => application.questions(),
+            None => self.blanks(site).into_iter().map(|blank| blank.question).collect(),
+        }
+    }
+
+    pub(super) fn answer<'a>(&'a self, question: &'a SetupQuestion) -> &'a str {
+        self.values.get(&question.name).unwrap_or(&question.usual)
+    }
+
+    /// Checks the answers, and the module against the others of this node. Blocks.
+    pub(super) fn module(mut self, site: &SetupSite, id: ModuleId) -> SetupResult<PlannedModule> {
+        let (l, cluster) = (site.language, site.membership.config());
+        modules::check_name(&self.name)
+            .map_err(|_| words::bad_answer(l, words::name(l), &self.name, words::name_help(l)))?;
+        let mut values = SetupValues::new();
+        for question in self.questions(site) {
+            values.insert(question.name.clone(), question.take(l, self.answer(&question))?);
+        }
+        let text = match self.application {
+            Some(application) => from_template(site, application, self.text(), &values)?,
+            None => blanks::filled(&self.text(), &self.blanks(site), &values),
+        };
+        self.package
+            .files
+            .entry(CONFIGURATION.to_owned())
+            .and_modify(|f| f.bytes = text.clone().into());
+        let InstalledModule { config, notices, .. } = self.preview(site, id)?;
+        let members = config.members.iter().map(|node| cluster.name_of(*node).to_owned());
+        Ok(PlannedModule {
+            application: self.application,
+            id,
+            name: self.name,
+            values,
+            text,
+            zip: self.package.to_zip().map_err(SetupRefusal::quoting)?,
+            members: members.collect(),
+            config,
+            notices,
+        })
+    }
+
+    fn preview(&self, site: &SetupSite, id: ModuleId) -> SetupResult<InstalledModule> {
+        // The folder in which it is read is gone at once.
+        let rename =
+            |all: &mut [Diagnostic]| all.iter_mut().for_each(|d| d.file = CONFIGURATION.into());
+        let folders = ModuleFolders::of(&site.state_dir);
+        let mut preview =
+            folders.preview((&self.name, id), &self.package, site.membership.config());
+        match &mut preview {
+            Ok(preview) => rename(&mut preview.module.notices),
+            Err(ModuleError::Config(errors)) => rename(&mut errors.0),
+            Err(_) => {}
+        }
+        Ok(preview.map_err(SetupRefusal::quoting)?.module)
+    }
+}
+
+/// The network on which a module of this mode can run with this node.
+pub(super) fn network_for(site: &SetupSite, mode: ServiceMode) -> Option<&Lan> {
+    let size = if mode == ServiceMode::Mirror { 2 } else { site.nodes().len() };
+    let is_here = |lan: &Lan| lan.nodes.iter().any(|one| one.node == site.membership.node());
+    site.membership.config().lans.iter().find(|lan| lan.nodes.len() == size && is_here(lan))
+}
+
+fn from_template(
+    site: &SetupSite,
+    application: &KnownApplication,
+    text: String,
+    values: &SetupValues,
+) -> SetupResult<String> {
+    let lan = network_for(site, application.mode).ok_or_else(|| words::no_pair(site.language))?;
+    let text = text.replace("name=\"default\"", &format!("name=\"{}\"", lan.name));
+    let text = (application.adapt)(text, values);
+    let macros = fill::macros(&text).into_iter();
+    let set: Vec<_> = macros.filter_map(|(n, _)| values.get(&n).map(|v| (n, v.clone()))).collect();
+    fill::filled(&text, &set).map_err(SetupRefusal::quoting)
+}
+
+impl PlannedModule {
+    pub(super) fn needs(&self) -> ApplicationNeeds {
+        self.application.map(|known| (known.needs)(&self.values)).unwrap_or_default()
+    }
+
+    pub(super) fn folders(&self) -> Vec<String> {
+        let all = self.config.rfs.iter().flat_map(|rfs| &rfs.directories);
+        all.map(|replicated| replicated.dir.display().to_string()).collect()
+    }
+
+    /// Whether one server must be chosen to begin with.
+    pub(super) fn is_mirror(&self) -> bool {
+        self.config.service.mode == ServiceMode::Mirror
+    }
+
+    /// The command for this plan. The values of a package are left out: they may be passwords.
+    pub(super) fn command(&self) -> String {
+        let set = match self.application {
+            Some(_) => self.values.iter().map(|(n, v)| format!(" --set {n}={v}")).collect(),
+            None => " --set NAME=VALUE".to_owned(),
+        };
+        format!("{} -m {}{set}", command_for(self.application), self.name)
+    }
+}
+
+pub(super) fn command_for(application: Option<&KnownApplication>) -> String {
+    let what = application.map(|known| format!("--application {}", known.key));
+    format!("havre setup {}", what.as_deref().unwrap_or("--package FILE"))
+}
+
+pub(super) fn virtual_addresses(config: &ModuleConfig) -> Vec<IpAddr> {
+    config.interfaces.iter().flat_map(|card| &card.addresses).map(|one| one.addr).collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests;

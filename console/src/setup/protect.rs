@@ -1,0 +1,154 @@
+//! The last step: the module goes to all its servers and is started, as by `havre module config`,
+//! `prim` and `second`. It can be repeated for as long as the module has not run.
+
+use std::{fs, time::Duration};
+
+use havre_core::{effect::ModuleOrder, ids::ModuleId, status::State};
+use havre_runtime::{
+    admin::{distribution::PackageDistribution, order::word_of},
+    modules::ModuleFolders,
+    package::CONFIGURATION,
+};
+
+use super::{
+    SetupRefusal, SetupResult,
+    applications::ServicePart,
+    blocking,
+    checks::{self, SetupFinding},
+    plan::{PlannedModule, SetupPlan},
+    repair::{self, SetupRepair},
+    site::{SetupSite, patiently},
+    survey::{self, ServerSurvey},
+    words,
+};
+
+/// For nodes to hear of each other's new module.
+const ORDER_PATIENCE: Duration = Duration::from_secs(15);
+
+/// A plan with what its servers say of it now.
+pub(super) struct CheckedPlan {
+    pub(super) module: PlannedModule,
+    pub(super) surveys: Vec<(String, ServerSurvey)>,
+    pub(super) findings: Vec<SetupFinding>,
+}
+
+/// The module of a plan, unless an answer is wrong or the name is taken.
+pub(super) async fn admit(site: &SetupSite, plan: SetupPlan) -> SetupResult<PlannedModule> {
+    let lists = site.ask(site.nodes(), |client| async move { client.installed().await }).await?;
+    let all = || lists.iter().flat_map(|(node, list)| list.iter().map(move |entry| (node, entry)));
+    let same = all().find(|(_, entry)| entry.name == plan.name);
+    let free = (1..u16::MAX).find(|id| all().all(|(_, entry)| entry.id != *id)).unwrap_or(0);
+    let (own, id) = (site.clone(), ModuleId(same.map_or(free, |(_, entry)| entry.id)));
+    let module = blocking(move || plan.module(&own, id)).await?;
+    match same {
+        Some((node, _)) if !is_unfinished(site, &module).await? => {
+            Err(words::name_taken(site.language, &module.name, node).into())
+        }
+        _ => Ok(module),
+    }
+}
+
+/// Whether the module of that name is this very one, left by an attempt that did not start it.
+async fn is_unfinished(site: &SetupSite, module: &PlannedModule) -> SetupResult<bool> {
+    let (own, name) = (site.clone(), module.name.clone());
+    let active = blocking(move || {
+        let active = ModuleFolders::of(&own.state_dir).active_named(&name, own.membership.config());
+        active.map(|active| fs::read(active.dir.join(CONFIGURATION))).transpose()
+    });
+    let is_same = active.await?.is_some_and(|bytes| bytes == module.text.as_bytes());
+    let nodes = site.ask(&module.members, |client| async move { client.status().await }).await?;
+    let all = nodes.iter().flat_map(|(_, snapshot)| &snapshot.node.modules);
+    let mut its = all.filter(|status| status.name == module.name);
+    Ok(is_same && its.all(|status| status.state == State::Stop && status.lineage.current.is_none()))
+}
+
+impl CheckedPlan {
+    pub(super) async fn of(site: &SetupSite, plan: SetupPlan) -> SetupResult<Self> {
+        let module = admit(site, plan).await?;
+        let surveys = survey::of(site, &module).await?;
+        let findings = checks::judge(site.language, &module, &surveys);
+        Ok(Self { module, surveys, findings })
+    }
+
+    pub(super) fn check_passed(&self, site: &SetupSite) -> SetupResult<()> {
+        let Some(obstacle) = checks::obstacle(&self.findings) else { return Ok(()) };
+        Err(words::correct_first(site.language, &obstacle.sentence).into())
+    }
+
+    /// Whether the data of this server can replace those of the other.
+    pub(super) fn check_choice(&self, site: &SetupSite, keep: &str) -> SetupResult<()> {
+        let l = site.language;
+        let Some((_, chosen)) = self.surveys.iter().find(|(node, _)| node == keep) else {
+            return Err(words::choose_server(l, self.module.members.join(", ")).into());
+        };
+        for (path, data) in &chosen.folders {
+            let has_files = |it: &ServerSurvey| it.folders.get(path).is_some_and(|f| !f.is_empty());
+            if data.is_empty()
+                && let Some((other, _)) = self.surveys.iter().find(|(_, it)| has_files(it))
+            {
+                return Err(words::would_empty(l, path, keep, other).into());
+            }
+            if let Some(sentence) = checks::lacks_room(l, path, data, &self.surveys) {
+                return Err(sentence.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns when every server has taken its order. `keep` matters for a mirror only.
+    pub(super) async fn protect(&self, site: &SetupSite, keep: &str) -> SetupResult<()> {
+        self.check_passed(site)?;
+        if self.module.is_mirror() {
+            self.check_choice(site, keep)?;
+        }
+        self.distribute(site).await?;
+        repair::make(site, &self.stops()).await?;
+        let (name, orders) = (&self.module.name, self.orders(keep));
+        for (at, &(node, order)) in orders.iter().enumerate() {
+            let client = site.client(node);
+            if let Err(error) = patiently(ORDER_PATIENCE, || client.give(name, order, None)).await {
+                let line = |&(node, order)| format!("havre -H {node} {} -m {name}", word_of(order));
+                let rest = orders[at..].iter().map(line).collect::<Vec<_>>().join("; ");
+                return Err(words::not_started(site.language, name, node, error, rest).into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn distribute(&self, site: &SetupSite) -> SetupResult<()> {
+        let PlannedModule { id, name, zip, members, .. } = &self.module;
+        let mut nodes: Vec<_> = members.iter().map(|n| (n.clone(), site.client(n))).collect();
+        // This node first: by its copy an unfinished attempt is known.
+        nodes.sort_by_key(|(node, _)| node != site.membership.name());
+        let all = PackageDistribution { module: name, id: *id, package: zip, nodes: &nodes };
+        let report = all.run().await.map_err(SetupRefusal::quoting)?;
+        let left = report.left_behind.iter().map(|one| site.failed_on(&one.node, &one.cause));
+        let done = report.configured.iter();
+        let failed =
+            done.filter_map(|one| Some(site.failed_on(&one.node, one.scripts.complaint()?)));
+        left.chain(failed).next().map_or(Ok(()), Err)
+    }
+
+    fn stops(&self) -> Vec<(String, SetupRepair)> {
+        let mut stops = Vec::new();
+        let services = self.module.needs().services;
+        for (name, _) in services.iter().filter(|(_, part)| *part == ServicePart::InTheWay) {
+            let runs = |it: &ServerSurvey| it.services.get(name).is_some_and(|facts| facts.runs);
+            let nodes = self.surveys.iter().filter(|(_, it)| runs(it)).map(|(node, _)| node);
+            stops.extend(nodes.map(|node| (node.clone(), SetupRepair::StopService(name.clone()))));
+        }
+        stops
+    }
+
+    /// The primary first; a secondary waits for it by itself.
+    fn orders(&self, keep: &str) -> Vec<(&str, ModuleOrder)> {
+        let order = |node| match (self.module.is_mirror(), node == keep) {
+            (false, _) => ModuleOrder::Start,
+            (true, true) => ModuleOrder::Prim { full_resync: false, force: false },
+            (true, false) => ModuleOrder::Second { full_resync: false },
+        };
+        let mut all: Vec<_> = self.module.members.iter().map(|n| (n.as_str(), order(n))).collect();
+        all.sort_by_key(|(node, _)| *node != keep);
+        all
+    }
+}

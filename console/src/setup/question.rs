@@ -1,0 +1,137 @@
+//! What people are asked, and which answers are taken. Answers end in XML, in patterns and in
+//! root's scripts, so those for a template have no character that means something there.
+
+use std::{collections::BTreeMap, net::IpAddr, num::NonZeroU16};
+
+use super::{SetupResult, words};
+use crate::words::Language;
+
+const ANSWER_BYTES_MAX: usize = 1_024;
+/// A copy over one of these would ruin the server that gets it.
+const SYSTEM_FOLDERS: &str = "/bin /boot /dev /etc /lib /lib64 /proc /root /run /sbin /sys /tmp \
+    /usr /usr/bin /usr/lib /usr/sbin /var /var/lib /var/log /var/run";
+
+/// Answers by the names of their questions.
+pub(super) type SetupValues = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AnswerKind {
+    Address,
+    Folder,
+    Folders,
+    Port,
+    Ports,
+    Services,
+    Version,
+    /// A value of a package, whose meaning only its author knows.
+    Text,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct SetupQuestion {
+    pub(super) name: String,
+    pub(super) kind: AnswerKind,
+    /// The answer unless another is given; may be empty.
+    pub(super) usual: String,
+}
+
+impl SetupQuestion {
+    pub(super) fn label(&self, l: Language) -> String {
+        match self.kind {
+            AnswerKind::Address => words::address(l),
+            AnswerKind::Folder => words::folder(l),
+            AnswerKind::Folders => words::folders(l),
+            AnswerKind::Port => words::port(l),
+            AnswerKind::Ports => words::ports(l),
+            AnswerKind::Services => words::services(l),
+            AnswerKind::Version => words::version(l),
+            AnswerKind::Text => self.name.clone(),
+        }
+    }
+
+    /// What a good answer looks like.
+    pub(super) fn help(&self, l: Language) -> String {
+        match self.kind {
+            AnswerKind::Address => words::address_help(l),
+            AnswerKind::Folder | AnswerKind::Folders => words::folder_help(l),
+            AnswerKind::Port | AnswerKind::Ports => words::port_help(l),
+            AnswerKind::Services => words::services_help(l),
+            AnswerKind::Version => words::version_help(l),
+            AnswerKind::Text => words::text_help(l),
+        }
+    }
+
+    /// The answer as it goes into the module.
+    pub(super) fn take(&self, l: Language, typed: &str) -> SetupResult<String> {
+        let refusal = || words::bad_answer(l, self.label(l), typed, self.help(l)).into();
+        self.kind.read(typed).ok_or_else(refusal)
+    }
+}
+
+impl AnswerKind {
+    pub(super) fn read(self, typed: &str) -> Option<String> {
+        if typed.len() > ANSWER_BYTES_MAX || typed.contains(char::is_control) {
+            return None;
+        }
+        let each = |one: fn(&str) -> Option<String>| {
+            let all: Option<Vec<_>> = typed.split(',').map(|part| one(part.trim())).collect();
+            all.map(|all| all.join(","))
+        };
+        match self {
+            Self::Address => typed.trim().parse().ok().map(|address: IpAddr| address.to_string()),
+            Self::Folder => folder(typed.trim()),
+            Self::Folders => each(folder),
+            Self::Port | Self::Version => number(typed.trim()),
+            Self::Ports => each(number),
+            Self::Services => each(service),
+            Self::Text => Some(typed.to_owned()),
+        }
+    }
+}
+
+fn is_plain(text: &str, signs: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || signs.contains(c))
+}
+
+fn number(text: &str) -> Option<String> {
+    text.parse().ok().map(|number: NonZeroU16| number.to_string())
+}
+
+fn service(text: &str) -> Option<String> {
+    (is_plain(text, "._-@:") && !text.starts_with('-')).then(|| text.to_owned())
+}
+
+fn folder(text: &str) -> Option<String> {
+    let path = text.trim_end_matches('/');
+    let mut names = path.strip_prefix('/')?.split('/');
+    let plain = names.all(|name| is_plain(name, "._-") && ![".", ".."].contains(&name));
+    (plain && !SYSTEM_FOLDERS.split(' ').any(|own| own == path)).then(|| path.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::AnswerKind::*;
+
+    #[test]
+    fn answers_are_tidied() {
+        assert_eq!(Folders.read(" /srv/a/ , /srv/é").as_deref(), Some("/srv/a,/srv/é"));
+        assert_eq!(Services.read("a@1, b.service").as_deref(), Some("a@1,b.service"));
+        assert_eq!(Ports.read("80, 0443").as_deref(), Some("80,443"));
+    }
+
+    #[test]
+    fn nothing_is_taken_that_a_script_or_xml_would_interpret() {
+        for sign in [" b", "\"", "'", "$(id)", "`", ";", "%SAFE%", "<", "&", "\n", "*", "\\", ","] {
+            assert_eq!(Folders.read(&format!("/srv/a{sign}")), None, "{sign}");
+            assert_eq!(Services.read(&format!("a{sign}")), None, "{sign}");
+        }
+        assert_eq!(Services.read("--now"), None);
+    }
+
+    #[test]
+    fn folders_of_the_system_are_not_taken() {
+        for path in ["", "/", "/etc/", "//etc", "/srv/../etc", "/var/lib", "/usr", "srv"] {
+            assert_eq!(Folder.read(path), None, "{path}");
+        }
+    }
+}

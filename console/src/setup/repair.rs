@@ -1,0 +1,109 @@
+//! The changes that the set-up makes to a server outside of Havre's own files. Only root and the
+//! other nodes can ask for them, and each is in the command log of the server that it changes.
+
+use std::{
+    fmt, fs,
+    io::{self, Write},
+    path::Path,
+};
+
+use axum::{Extension, Json, extract::State, routing::post};
+use havre_runtime::admin::api::{Caller, RefusedRequest};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{SetupResult, blocking, machine::SetupMachine, site::SetupSite};
+use crate::{
+    routes::{Operation, RouteTable},
+    service::{ConsoleState, now_ms},
+};
+
+const PATH: &str = "/api/v1/setup/repair";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum SetupRepair {
+    DisableService(String),
+    StopService(String),
+    MakeFolder(String),
+    /// The old file is kept beside it.
+    ReplaceFile {
+        path: String,
+        text: String,
+    },
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let operation = Operation::post(PATH, "Prepares this node for an application.");
+    table.interface(operation.takes::<SetupRepair>().answers::<()>(), post(repair_here));
+}
+
+/// Makes each on its node, up to the first that fails.
+pub(super) async fn make(site: &SetupSite, repairs: &[(String, SetupRepair)]) -> SetupResult<()> {
+    for (node, repair) in repairs {
+        let done = site.client(node).post::<()>(PATH, repair).await;
+        done.map_err(|error| site.failed_on(node, format!("{repair}: {error}")))?;
+    }
+    Ok(())
+}
+
+async fn repair_here(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Json(repair): Json<SetupRepair>,
+) -> Result<Json<()>, RefusedRequest> {
+    let work = move || {
+        let done = repair.make(console.machine);
+        let outcome = done.as_ref().map_or_else(io::Error::to_string, |()| "accepted".to_owned());
+        console.note(&caller, &format!("setup: {repair}"), &outcome);
+        done
+    };
+    Ok(Json(blocking(work).await?))
+}
+
+impl SetupRepair {
+    fn make(&self, machine: &dyn SetupMachine) -> io::Result<()> {
+        match self {
+            Self::DisableService(name) => machine.disable(name),
+            Self::StopService(name) => machine.stop(name),
+            Self::MakeFolder(path) => fs::create_dir_all(path),
+            Self::ReplaceFile { path, text } => replace(Path::new(path), text),
+        }
+    }
+}
+
+/// Keeps owner and mode. After a crash the file is the old or the new one.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    // The folder belongs to the application's user: root follows no link there.
+    let old = fs::symlink_metadata(path)?;
+    if !old.is_file() {
+        return Err(io::Error::other("it is no plain file: change it by hand"));
+    }
+    let beside = |word: &str| path.with_added_extension(format!("{word}-{}", now_ms()));
+    let new = beside("havre");
+    let mut file = fs::File::create_new(&new)?;
+    let mut write = || {
+        file.set_permissions(old.permissions())?;
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::{MetadataExt, fchown};
+            fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::hard_link(path, beside("before-havre"))?;
+        fs::rename(&new, path)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(&new)))
+}
+
+impl fmt::Display for SetupRepair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DisableService(name) => write!(f, "systemctl disable {name}"),
+            Self::StopService(name) => write!(f, "systemctl stop {name}"),
+            Self::MakeFolder(path) => write!(f, "mkdir -p '{}'", path.replace('\'', r"'\''")),
+            Self::ReplaceFile { path, .. } => write!(f, "replace {path}"),
+        }
+    }
+}

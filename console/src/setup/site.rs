@@ -1,0 +1,84 @@
+//! The servers of the cluster, as one person reaches them through this node's daemon.
+
+use std::{fmt::Display, path::PathBuf, time::Duration};
+
+use futures_util::future::join_all;
+use havre_runtime::{
+    admin::client::{AdminClient, ClientError},
+    cluster::ClusterMembership,
+};
+use tokio::time::{Instant, sleep};
+
+use super::{SetupRefusal, SetupResult, words};
+use crate::{visit::Visit, words::Language};
+
+pub(super) const POLL: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
+pub(super) struct SetupSite {
+    pub(super) state_dir: PathBuf,
+    pub(super) membership: ClusterMembership,
+    pub(super) language: Language,
+    /// As the command log names them.
+    pub(super) person: String,
+}
+
+impl SetupSite {
+    pub(super) fn of(visit: &Visit) -> Self {
+        Self {
+            state_dir: visit.console.state_dir().to_owned(),
+            membership: visit.console.membership.clone(),
+            language: visit.language,
+            person: visit.caller().0,
+        }
+    }
+
+    pub(super) fn nodes(&self) -> &[String] {
+        &self.membership.config().nodes
+    }
+
+    /// By which people know a server whose name says little.
+    pub(super) fn address_of(&self, node: &str) -> &str {
+        let cluster = self.membership.config();
+        let mut all = cluster.lans.iter().flat_map(|lan| &lan.nodes);
+        all.find(|one| cluster.name_of(one.node) == node).map_or("", |one| &one.addr)
+    }
+
+    pub(super) fn client(&self, node: &str) -> AdminClient {
+        let own = AdminClient::of(&self.state_dir).on_behalf(&self.person);
+        if node == self.membership.name() { own } else { own.on_node(node) }
+    }
+
+    /// Asks these nodes at the same time; all must answer.
+    pub(super) async fn ask<T, A: Future<Output = Result<T, ClientError>>>(
+        &self,
+        nodes: &[String],
+        question: impl Fn(AdminClient) -> A,
+    ) -> SetupResult<Vec<(String, T)>> {
+        let asked: Vec<A> = nodes.iter().map(|node| question(self.client(node))).collect();
+        let answers = join_all(asked).await.into_iter().zip(nodes);
+        let named = answers.map(|(answer, node)| match answer {
+            Ok(answer) => Ok((node.clone(), answer)),
+            Err(error) => Err(self.failed_on(node, error)),
+        });
+        named.collect()
+    }
+
+    pub(super) fn failed_on(&self, node: &str, error: impl Display) -> SetupRefusal {
+        words::failed_on(self.language, node, error).into()
+    }
+}
+
+/// Repeats what fails for as long as daemons have not started, or not heard each other.
+pub(super) async fn patiently<T, E, A: Future<Output = Result<T, E>>>(
+    patience: Duration,
+    attempt: impl Fn() -> A,
+) -> Result<T, E> {
+    let end = Instant::now() + patience;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < end => sleep(POLL).await,
+            done => return done,
+        }
+    }
+}

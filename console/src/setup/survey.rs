@@ -1,0 +1,185 @@
+//! What each server has of an application: facts, without a judgement. Changes nothing.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self, Read},
+    net::IpAddr,
+    path::Path,
+    time::Duration,
+};
+
+use anyhow::Context;
+use axum::{
+    Json,
+    extract::State,
+    routing::{get, post},
+};
+use havre_runtime::admin::{NodeDescription, api::RefusedRequest};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::folder::FolderFacts;
+use super::{
+    SetupResult,
+    applications::{APPLICATIONS, ApplicationNeeds, KnownApplication},
+    blocking,
+    machine::{AddressUse, ServiceFacts, SetupMachine},
+    plan::{PlannedModule, virtual_addresses},
+    question::SetupValues,
+    site::{SetupSite, patiently},
+};
+use crate::{
+    routes::{Operation, RouteTable},
+    service::ConsoleState,
+    words::Language,
+};
+
+mod folder;
+
+const FOUND: &str = "/api/v1/setup/applications";
+const SURVEY: &str = "/api/v1/setup/survey";
+pub(super) const USERS: &str = "/etc/passwd";
+pub(super) const GROUPS: &str = "/etc/group";
+/// For servers that have joined a moment ago.
+const START_PATIENCE: Duration = Duration::from_secs(10);
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Time for counting the files of all folders.
+const COUNTING: Duration = Duration::from_secs(3);
+
+/// The answers that a server suggests, for each application that is installed there.
+type InstalledApplications = BTreeMap<String, SetupValues>;
+
+/// What the servers have, this one first.
+pub(super) struct FoundApplications(Vec<(String, InstalledApplications)>);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct SurveyRequest {
+    application: Option<String>,
+    values: SetupValues,
+    folders: Vec<String>,
+    addresses: Vec<IpAddr>,
+}
+
+/// What is not there has no entry.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(super) struct ServerSurvey {
+    pub(super) havre: String,
+    /// Of the application's program.
+    pub(super) version: Option<String>,
+    pub(super) addresses: BTreeMap<String, AddressUse>,
+    pub(super) services: BTreeMap<String, ServiceFacts>,
+    pub(super) folders: BTreeMap<String, FolderFacts>,
+    pub(super) files: BTreeMap<String, String>,
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let found = Operation::get(FOUND, "The known applications that are installed on this node.");
+    table.interface(found.answers::<InstalledApplications>(), get(find_here));
+    let survey = Operation::post(SURVEY, "What this node has of an application to be protected.");
+    table.interface(survey.takes::<SurveyRequest>().answers::<ServerSurvey>(), post(survey_here));
+}
+
+impl FoundApplications {
+    pub(super) async fn on(site: &SetupSite) -> SetupResult<Self> {
+        let ask = || site.ask(site.nodes(), |client| async move { client.get(FOUND).await });
+        let mut all = patiently(START_PATIENCE, ask).await?;
+        all.sort_by_key(|(node, _)| node != site.membership.name());
+        Ok(Self(all))
+    }
+
+    /// The servers that have it, as a list for people.
+    pub(super) fn servers(&self, application: &KnownApplication) -> Option<String> {
+        let having = self.0.iter().filter(|(_, all)| all.contains_key(application.key));
+        having.map(|(node, _)| node.clone()).reduce(|list, node| format!("{list}, {node}"))
+    }
+
+    pub(super) fn values(&self, application: &KnownApplication) -> SetupValues {
+        self.0.iter().find_map(|(_, all)| all.get(application.key)).cloned().unwrap_or_default()
+    }
+}
+
+/// One server after the other: two that probe for an address at once take each other for its owner.
+pub(super) async fn of(
+    site: &SetupSite,
+    module: &PlannedModule,
+) -> SetupResult<Vec<(String, ServerSurvey)>> {
+    let request = SurveyRequest {
+        application: module.application.map(|known| known.key.to_owned()),
+        values: module.values.clone(),
+        folders: module.folders(),
+        addresses: virtual_addresses(&module.config),
+    };
+    let mut all = Vec::new();
+    for node in &module.members {
+        let survey = site.client(node).post(SURVEY, &request).await;
+        all.push((node.clone(), survey.map_err(|error| site.failed_on(node, error))?));
+    }
+    Ok(all)
+}
+
+async fn find_here() -> Result<Json<InstalledApplications>, RefusedRequest> {
+    let find = |known: &KnownApplication| Some((known.key.to_owned(), (known.find)()?));
+    Ok(Json(blocking(move || anyhow::Ok(APPLICATIONS.iter().filter_map(find).collect())).await?))
+}
+
+async fn survey_here(
+    State(console): ConsoleState,
+    Json(request): Json<SurveyRequest>,
+) -> Result<Json<ServerSurvey>, RefusedRequest> {
+    Ok(Json(blocking(move || request.answer(console.machine)).await?))
+}
+
+impl SurveyRequest {
+    fn needs(&self) -> anyhow::Result<ApplicationNeeds> {
+        let Some(key) = &self.application else { return Ok(ApplicationNeeds::default()) };
+        let known = KnownApplication::named(key);
+        let known = known.with_context(|| format!("{key} is not known here: upgrade havre"))?;
+        for question in known.questions() {
+            question
+                .take(Language::En, self.values.get(&question.name).map_or("", String::as_str))?;
+        }
+        Ok((known.needs)(&self.values))
+    }
+
+    fn answer(self, machine: &dyn SetupMachine) -> anyhow::Result<ServerSurvey> {
+        let needs = self.needs()?;
+        let mut survey = ServerSurvey {
+            havre: NodeDescription::own().version,
+            version: needs.program.and_then(|(path, option)| machine.version(&path, option).ok()),
+            ..ServerSurvey::default()
+        };
+        for address in self.addresses {
+            let found = machine.address_use(address).context(address)?;
+            survey.addresses.insert(address.to_string(), found);
+        }
+        for (name, _) in needs.services {
+            survey.services.extend(machine.service(&name)?.map(|facts| (name, facts)));
+        }
+        let share = COUNTING.div_f64(self.folders.len().max(1) as f64);
+        for path in self.folders {
+            let facts = if_there(FolderFacts::of(machine, Path::new(&path), share), &path)?;
+            survey.folders.extend(facts.map(|facts| (path, facts)));
+        }
+        for path in needs.files.into_iter().chain([USERS, GROUPS].map(String::from)) {
+            survey.files.extend(if_there(text_of(&path), &path)?.map(|text| (path, text)));
+        }
+        Ok(survey)
+    }
+}
+
+fn if_there<T>(read: io::Result<T>, path: &str) -> anyhow::Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).with_context(|| path.to_owned()),
+    }
+}
+
+fn text_of(path: &str) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)? as u64 == FILE_BYTES_MAX
+    {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

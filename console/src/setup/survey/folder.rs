@@ -1,0 +1,90 @@
+//! How much a folder holds, and how new that is.
+
+use std::{
+    fs, io,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use havre_runtime::events::time::unix_ms;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    setup::{machine::SetupMachine, words},
+    words::Language,
+};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(in crate::setup) struct FolderFacts {
+    pub(in crate::setup) files: u64,
+    pub(in crate::setup) bytes: u64,
+    /// There are more than could be counted in time.
+    pub(in crate::setup) more: bool,
+    /// The file that changed last, after its time in milliseconds since 1970.
+    pub(in crate::setup) newest: Option<(u64, String)>,
+    pub(in crate::setup) free_bytes: u64,
+    /// Numbers of user and group.
+    pub(in crate::setup) owner: Option<[u32; 2]>,
+}
+
+impl FolderFacts {
+    pub(super) fn of(machine: &dyn SetupMachine, top: &Path, limit: Duration) -> io::Result<Self> {
+        let (owner, free_bytes) = (owner_of(&fs::metadata(top)?), machine.room(top)?);
+        let mut facts = Self { owner, free_bytes, ..Self::default() };
+        let begun = Instant::now();
+        let mut open = vec![fs::read_dir(top)?];
+        while let Some(folder) = open.last_mut() {
+            let Some(entry) = folder.next() else {
+                open.pop();
+                continue;
+            };
+            if begun.elapsed() > limit {
+                facts.more = true;
+                break;
+            }
+            // The application may be running: files come and go.
+            let Ok((path, kind)) = entry.and_then(|e| Ok((e.path(), e.metadata()?))) else {
+                continue;
+            };
+            if !kind.is_dir() {
+                facts.count(path.strip_prefix(top).unwrap_or(&path), &kind);
+            } else if !path.ends_with(".havre") {
+                open.extend(fs::read_dir(path));
+            }
+        }
+        Ok(facts)
+    }
+
+    fn count(&mut self, file: &Path, metadata: &fs::Metadata) {
+        self.files += 1;
+        self.bytes = self.bytes.saturating_add(metadata.len());
+        let changed = metadata.modified().map_or(0, unix_ms);
+        if self.newest.as_ref().is_none_or(|(newest, _)| changed > *newest) {
+            self.newest = Some((changed, file.display().to_string()));
+        }
+    }
+
+    pub(in crate::setup) fn is_empty(&self) -> bool {
+        self.files == 0 && !self.more
+    }
+
+    pub(in crate::setup) fn amount(&self, l: Language) -> String {
+        match self.more {
+            _ if self.is_empty() => words::empty(l),
+            false => words::amount(l, l.bytes(self.bytes), self.files),
+            true => words::amount_at_least(l, l.bytes(self.bytes), self.files),
+        }
+    }
+}
+
+#[cfg(unix)]
+fn owner_of(metadata: &fs::Metadata) -> Option<[u32; 2]> {
+    use std::os::unix::fs::MetadataExt;
+    Some([metadata.uid(), metadata.gid()])
+}
+
+#[cfg(not(unix))]
+fn owner_of(_: &fs::Metadata) -> Option<[u32; 2]> {
+    None
+}

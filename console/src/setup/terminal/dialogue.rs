@@ -1,0 +1,54 @@
+//! Questions and answers, line by line.
+
+use std::{
+    fmt::Display,
+    io::{self, Write},
+};
+
+use anyhow::{Result, bail, ensure};
+use havre_runtime::cli::print;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialogue {
+    Asking,
+    /// Nobody is there: each question has its usual answer.
+    Scripted,
+}
+
+pub(super) fn say(line: impl Display) -> Result<()> {
+    print(&format!("{line}\n"))
+}
+
+impl Dialogue {
+    /// An empty line means `usual`.
+    pub(super) fn ask(self, question: &str, usual: &str) -> Result<String> {
+        let mut line = String::new();
+        if self == Self::Asking {
+            let hint = if usual.is_empty() { String::new() } else { format!(" [{usual}]") };
+            print(&format!("{question}{hint}: "))?;
+            io::stdout().flush()?;
+            ensure!(io::stdin().read_line(&mut line)? > 0, "no answer; `havre setup` asks again");
+        }
+        Ok(if line.trim().is_empty() { usual } else { line.trim() }.to_owned())
+    }
+
+    /// Asks until `read` takes the answer. `option` is how a script gives it.
+    pub(super) fn until<T, E: Display>(
+        self,
+        (question, option): (&str, &str),
+        usual: &str,
+        read: impl Fn(&str) -> Result<T, E>,
+    ) -> Result<T> {
+        loop {
+            match read(&self.ask(question, usual)?) {
+                Ok(answer) => return Ok(answer),
+                Err(why) if self == Self::Scripted => bail!("{why} Give it with {option}"),
+                Err(why) => say(why)?,
+            }
+        }
+    }
+
+    pub(super) fn agrees(self, question: &str) -> Result<bool> {
+        Ok(self.ask(&format!("{question}? (yes/no)"), "no")?.starts_with(['y', 'Y']))
+    }
+}
