@@ -19,6 +19,7 @@
 
 mod access;
 mod alarms;
+mod application;
 mod commands;
 mod history;
 mod live;

@@ -1,17 +1,32 @@
-//! The overview: is my application safe right now?
+//! The overview: is my application safe right now? The worst verdict, then a card for each
+//! application, worst first.
+
+pub(crate) mod card;
+mod words;
+
+use std::time::Duration;
 
 use axum::routing::get;
+use havre_core::verdict::{Protection, VerdictCause};
 use maud::{Markup, html};
 
 use crate::{
+    application::action::{ActionKind, ActionOffer},
+    history,
     page::{
         self, Screen,
-        parts::{Tone, banner},
+        parts::{Tone, banner, fact, icon, moment, note},
     },
-    picture::sentences,
+    picture::{ClusterPicture, ModulePicture, sentences},
     routes::RouteTable,
     visit::{AccountRole, Visit},
+    words::Language,
 };
+
+/// Applications that get a card; the others get a line.
+const CARDS_MAX: usize = 6;
+/// The verdict does not wait longer for the logs.
+const HISTORY_LIMIT: Duration = Duration::from_millis(200);
 
 pub(crate) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, "/", get(overview));
@@ -19,15 +34,125 @@ pub(crate) fn routes(table: &mut RouteTable) {
 
 async fn overview(visit: Visit) -> Markup {
     let (l, picture) = (visit.language, visit.console.picture());
+    let (cards, lines) = picture.modules.split_at(CARDS_MAX.min(picture.modules.len()));
+    let incidents = cards.iter().map(|module| last_incident(&visit, module));
+    let incidents = futures_util::future::join_all(incidents).await;
     let content = html! {
-        div #summary data-region role="status" {
-            @if let Some(worst) = picture.modules.first() {
-                @let (said, protection) = (sentences::of(l, &picture, worst), worst.verdict.protection);
-                div #verdict data-protection=(protection.word()) {
-                    (banner(Tone::of(protection), &said.headline, said.cause + " " + &said.remedy))
+        div #summary .stacked data-region role="status" { (summary(&visit, &picture)) }
+        div #applications .stacked data-region data-refresh[incidents.iter().any(Option::is_none)] {
+            @for (module, incident) in cards.iter().zip(incidents) {
+                section.card aria-label=(module.name) {
+                    div.head { h2 { (module.name) } (card::addresses(l, module)) }
+                    @if cards.len() > 1 { (verdict(l, &picture, module)) }
+                    (card::servers(l, &picture, module))
+                    (incident.unwrap_or_default())
+                    (next_steps(&visit, &picture, module))
                 }
+            }
+            @if !lines.is_empty() {
+                div.card.columns { @for module in lines { (line(l, module)) } }
             }
         }
     };
-    page::whole(&visit, Screen::Overview, &page::words::overview(l), content)
+    let title = picture.protection().map(|worst| sentences::protection(l, worst));
+    let title = title.unwrap_or_else(|| page::words::overview(l));
+    page::whole(&visit, Screen::Overview, &title, content)
+}
+
+/// `None` while the logs are still being read.
+async fn last_incident(visit: &Visit, module: &ModulePicture) -> Option<Markup> {
+    let (l, console, name) = (visit.language, visit.console.clone(), module.name.clone());
+    let read = tokio::spawn(async move { history::last_incident(&console, l, &name).await });
+    let last = tokio::time::timeout(HISTORY_LIMIT, read).await.ok()?.ok().flatten();
+    Some(html! { @if let Some((ms, what)) = last { p.help { (moment(ms)) " · " (what) } } })
+}
+
+fn summary(visit: &Visit, picture: &ClusterPicture) -> Markup {
+    let l = visit.language;
+    let Some(worst) = picture.modules.first() else {
+        let own = picture.node(visit.console.own_name());
+        if own.is_none_or(|own| own.current().is_none()) {
+            return banner(Tone::Off, &sentences::protection(l, Protection::Unknown), "");
+        }
+        return html! {
+            (banner(Tone::Off, &words::nothing_yet(l), words::admin_sets_up(l)))
+            @if visit.may(AccountRole::Admin) {
+                div.acts { a.btn.main href="/setup" { (words::protect_one(l)) } }
+            }
+        };
+    };
+    let (said, protection) = (sentences::of(l, picture, worst), worst.verdict.protection);
+    let tone = Tone::of(protection);
+    let (headline, cause) = match (picture.modules.len(), protection) {
+        (1, _) => (said.headline, said.cause),
+        (count, Protection::Protected) => (words::all_protected(l, count), words::all_go_on(l)),
+        _ => (format!("{}: {}", worst.name, said.headline), said.cause),
+    };
+    html! {
+        section #verdict .verdict.(tone.class()) data-protection=(protection.word()) {
+            (icon(tone))
+            div {
+                h1 { (headline) }
+                p { (cause) }
+                @if !said.remedy.is_empty() { p { strong { (said.remedy) } } }
+            }
+        }
+    }
+}
+
+/// The verdict of one application among others.
+pub(crate) fn verdict(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let (said, protection) = (sentences::of(l, picture, module), module.verdict.protection);
+    let word = sentences::protection(l, protection);
+    note(Tone::of(protection), html! { strong { (word) "." } " " (said.cause) " " (said.remedy) })
+}
+
+fn line(l: Language, module: &ModulePicture) -> Markup {
+    let (name, protection) = (&module.name, module.verdict.protection);
+    let word = sentences::protection(l, protection);
+    fact(Tone::of(protection), html! { a href={ "/modules/" (name) } { (name) } ": " (word) })
+}
+
+/// The remedy first; what may cost data comes second.
+fn next_steps(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let (l, name) = (visit.language, &module.name);
+    let offer = |kind, node| ActionOffer::new(visit, picture, module, kind, node);
+    let link = |path: &str, label: String| html! { a.btn.main href=(path) { (label) } };
+    let mut silent =
+        module.members.iter().filter(|node| card::seen(picture, module, node).is_none());
+    let stopped = module.members.iter().filter(|node| card::is_stopped(picture, module, node));
+    let must_choose = ActionOffer::waits_for_choice(module);
+    html! {
+        div.acts {
+            @match &module.verdict.cause {
+                _ if must_choose => {}
+                VerdictCause::AllStopped => (offer(ActionKind::StartAll, "").explained()),
+                VerdictCause::WitnessSilent { .. } => (link("/servers#back", words::get_witness(l))),
+                VerdictCause::Contradiction { .. }
+                | VerdictCause::NotHeard { .. }
+                | VerdictCause::TwoPrimaries => (link("/servers", words::who_hears(l))),
+                VerdictCause::PairReady { secondary: node, .. }
+                | VerdictCause::Resynchronising { node, .. } => {
+                    (offer(ActionKind::Move, node).explained())
+                }
+                _ => @for node in stopped { (offer(ActionKind::Start, node).explained()) },
+            }
+            @if let Some(node) = silent.next() { (link("/servers#back", words::get_back(l, node))) }
+            (choice(visit, module))
+            a.btn href={ "/modules/" (name) } { (words::details(l)) }
+            a href={ "/history?module=" (name) } { (words::what_happened(l)) }
+        }
+    }
+}
+
+/// The way to the choice of data, if that leads on.
+pub(crate) fn choice(visit: &Visit, module: &ModulePicture) -> Markup {
+    let (l, must) = (visit.language, ActionOffer::waits_for_choice(module));
+    html! {
+        @if module.verdict.needs_choice_of_data() && visit.may(AccountRole::Control) {
+            a.btn.main[must] href={ "/modules/" (module.name) "/data" } {
+                @if must { (words::choose_data(l)) } @else { (words::last_resort(l)) }
+            }
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Every route of the console with who may ask it. A route cannot be added without saying that.
 
+mod daemon;
 pub(crate) mod openapi;
 
 use std::sync::Arc;
@@ -31,10 +32,11 @@ pub(crate) struct RouteTable {
 
 impl RouteTable {
     pub(crate) fn whole() -> Self {
-        let mut table = Self::default();
+        let mut table = Self { operations: daemon::operations(), ..Self::default() };
         crate::access::routes(&mut table);
         crate::alarms::routes(&mut table);
         crate::history::routes(&mut table);
+        crate::application::routes(&mut table);
         crate::live::routes(&mut table);
         crate::metrics::routes(&mut table);
         crate::orders::routes(&mut table);

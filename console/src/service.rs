@@ -64,6 +64,7 @@ pub fn start(
     let table = RouteTable::whole();
     let routes = table.for_members().with_state(Arc::clone(&console));
     let thread = ServiceThread::start("console", async move {
+        tokio::spawn(crate::application::maintenance::keep(Arc::clone(&console)));
         tokio::spawn(crate::picture::watcher::keep(Arc::clone(&console)));
         tokio::spawn(crate::alarms::keep(Arc::clone(&console)));
         tokio::spawn(crate::shared::exchange::keep(Arc::clone(&console)));

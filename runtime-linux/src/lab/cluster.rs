@@ -313,6 +313,15 @@ impl Cluster {
         Ok(said)
     }
 
+    /// Makes an account of the console; returns its password.
+    ///
+    /// # Errors
+    /// The first node's daemon refuses, or does not answer.
+    pub fn add_account(&self, name: &str, role: &str) -> Result<String> {
+        let said = self.havre(0, &["console", "add", name, "--role", role, "--generate"])?;
+        said.split_whitespace().last().map(str::to_owned).context("no password was printed")
+    }
+
     /// Exit status of a daemon that has ended by itself. Returned once; then no daemon runs there.
     pub fn ended(&mut self, number: usize) -> Option<ExitStatus> {
         let status = self.daemons[number].as_mut()?.try_wait().ok()??;

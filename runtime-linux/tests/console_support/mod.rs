@@ -37,8 +37,7 @@ pub(crate) fn url(cluster: &Cluster, node: usize, path: &str) -> String {
 
 /// Makes an account by the command on the first node; returns its password.
 pub(crate) fn add_account(cluster: &Cluster, name: &str, role: &str) -> String {
-    let said = cluster.havre(0, &["console", "add", name, "--role", role, "--generate"]);
-    said.expect("an account").split_whitespace().last().expect("a password").to_owned()
+    cluster.add_account(name, role).expect("an account")
 }
 
 /// Whether the condition came true within the limit.

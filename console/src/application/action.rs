@@ -1,0 +1,271 @@
+//! What people can do to an application: for each action its words, its orders and its command.
+//! Whether an order is allowed is the nodes' decision; no rule is repeated here.
+
+use havre_core::{
+    effect::ModuleOrder,
+    status::{DrainState, Phase, State},
+    verdict::{DataChoice, Protection},
+};
+use havre_runtime::admin::{client::escaped, order::word_of};
+use maud::{Markup, html};
+
+use super::{refusal, words};
+use crate::{
+    overview::card,
+    page,
+    picture::{ClusterPicture, ModulePicture},
+    visit::{AccountRole, Visit},
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ActionKind {
+    Move,
+    Restart,
+    Start,
+    StartAll,
+    Stop,
+    StopAll,
+    ForceStop,
+    /// Stop the secondary, and start it with a copy of everything.
+    CopyAgain,
+    Drain,
+    Undrain,
+}
+
+/// Each action with its word in paths and its first order.
+const KINDS: [(ActionKind, &str, ModuleOrder); 10] = [
+    (ActionKind::Move, "move", ModuleOrder::Swap),
+    (ActionKind::Restart, "restart", ModuleOrder::Restart),
+    (ActionKind::Start, "start", ModuleOrder::Start),
+    (ActionKind::StartAll, "start-all", ModuleOrder::Start),
+    (ActionKind::Stop, "stop", ModuleOrder::Stop),
+    (ActionKind::StopAll, "stop-all", ModuleOrder::Stop),
+    (ActionKind::ForceStop, "force-stop", ModuleOrder::ForceStop),
+    (ActionKind::CopyAgain, "copy-again", ModuleOrder::Stop),
+    (ActionKind::Drain, "drain", ModuleOrder::Drain { stop: false }),
+    (ActionKind::Undrain, "undrain", ModuleOrder::Undrain),
+];
+
+impl ActionKind {
+    pub(super) fn named(word: &str) -> Option<Self> {
+        KINDS.iter().find(|(_, known, _)| *known == word).map(|(kind, ..)| *kind)
+    }
+
+    fn row(self) -> &'static (Self, &'static str, ModuleOrder) {
+        KINDS.iter().find(|(kind, ..)| *kind == self).expect("each kind has its row")
+    }
+
+    pub(super) fn order(self) -> ModuleOrder {
+        self.row().2
+    }
+
+    pub(super) fn is_for_all(self) -> bool {
+        matches!(self, Self::StartAll | Self::StopAll)
+    }
+
+    /// Whether it is done without a question.
+    fn is_harmless(self) -> bool {
+        matches!(self, Self::Start | Self::StartAll | Self::Undrain)
+    }
+
+    pub(super) fn is_rare(self) -> bool {
+        matches!(self, Self::ForceStop | Self::CopyAgain)
+    }
+}
+
+/// An action as it is offered to one person now.
+pub(crate) struct ActionOffer<'a> {
+    visit: &'a Visit,
+    picture: &'a ClusterPicture,
+    module: &'a ModulePicture,
+    pub(super) kind: ActionKind,
+    /// The server that its words name; empty for an action on all.
+    node: &'a str,
+}
+
+impl<'a> ActionOffer<'a> {
+    pub(crate) fn new(
+        visit: &'a Visit,
+        picture: &'a ClusterPicture,
+        module: &'a ModulePicture,
+        kind: ActionKind,
+        node: &'a str,
+    ) -> Self {
+        Self { visit, picture, module, kind, node }
+    }
+
+    pub(super) fn all(
+        visit: &'a Visit,
+        picture: &'a ClusterPicture,
+        module: &'a ModulePicture,
+    ) -> Vec<Self> {
+        let mut all = Vec::new();
+        let mut offer = |kind, node| all.push(Self::new(visit, picture, module, kind, node));
+        if let Some(reserve) = Self::reserve(module).filter(|_| card::is_mirror(picture, module)) {
+            offer(ActionKind::Move, reserve);
+            if module.installed.as_ref().is_some_and(|installed| installed.config.rfs.is_some()) {
+                offer(ActionKind::CopyAgain, reserve);
+            }
+        }
+        for node in &module.members {
+            let status = picture.status(node, &module.name);
+            if card::is_stopped(picture, module, node) {
+                offer(ActionKind::Start, node);
+                continue;
+            }
+            match status.and_then(|status| status.farm.as_ref()).map(|farm| farm.drain) {
+                Some(DrainState::No) => offer(ActionKind::Drain, node),
+                Some(_) => offer(ActionKind::Undrain, node),
+                None => {}
+            }
+            if status.is_some_and(|status| status.application) {
+                offer(ActionKind::Restart, node);
+            }
+            offer(ActionKind::Stop, node);
+            offer(ActionKind::ForceStop, node);
+        }
+        let at_rest = module.members.iter().all(|node| card::is_stopped(picture, module, node));
+        offer(if at_rest { ActionKind::StartAll } else { ActionKind::StopAll }, "");
+        all
+    }
+
+    /// The server of a pair that does not run the application while the other one does.
+    pub(super) fn reserve(module: &ModulePicture) -> Option<&str> {
+        let [primary] = &module.verdict.serving[..] else { return None };
+        module.members.iter().find(|node| *node != primary).map(String::as_str)
+    }
+
+    /// Whether nothing leads on but a choice of data.
+    pub(crate) fn waits_for_choice(module: &ModulePicture) -> bool {
+        matches!(module.verdict.choice, Some(DataChoice::FirstStart | DataChoice::Diverged))
+    }
+
+    /// The nodes that the order is meant for.
+    fn nodes(&self) -> impl Iterator<Item = &'a String> {
+        self.module.members.iter().filter(|node| self.kind.is_for_all() || *node == self.node)
+    }
+
+    /// The nodes that would take the order.
+    pub(super) fn takers(&self) -> Vec<String> {
+        self.nodes().filter(|node| self.refusal_of(node).is_none()).cloned().collect()
+    }
+
+    /// Why it cannot be done now.
+    pub(super) fn refusal(&self) -> Option<String> {
+        let l = self.visit.language;
+        if !self.visit.may(AccountRole::Control) {
+            return Some(page::words::may_only_look(l));
+        }
+        if matches!(self.kind, ActionKind::Move | ActionKind::CopyAgain)
+            && Self::reserve(self.module) != Some(self.node)
+        {
+            return Some(words::has_changed(l));
+        }
+        // A secondary that is not stopped as well would take over.
+        let is_unasked = |node: &&String| {
+            self.picture.status(node, &self.module.name).is_none()
+                && card::seen(self.picture, self.module, node).is_some_and(|s| s.0 != State::Stop)
+        };
+        let unasked = self.nodes().find(is_unasked).filter(|_| self.kind == ActionKind::StopAll);
+        let unable = unasked.or_else(|| self.nodes().next().filter(|_| self.takers().is_empty()));
+        self.refusal_of(unable?)
+    }
+
+    fn refusal_of(&self, node: &str) -> Option<String> {
+        let l = self.visit.language;
+        let Some(status) = self.picture.status(node, &self.module.name) else {
+            return Some(words::does_not_answer(l, node));
+        };
+        let known = status.orders.iter().find(|known| known.order == self.kind.order())?;
+        known.refusal.as_ref().map(|why| refusal::sentence(l, node, why))
+    }
+
+    pub(super) fn label(&self) -> String {
+        let (l, node) = (self.visit.language, self.node);
+        match self.kind {
+            ActionKind::Move => words::move_to(l, node),
+            ActionKind::Restart => words::restart(l, node),
+            ActionKind::Start => words::start(l, node),
+            ActionKind::StartAll => words::start_all(l),
+            ActionKind::Stop => words::stop(l, node),
+            ActionKind::StopAll => words::stop_all(l),
+            ActionKind::ForceStop => words::force_stop(l, node),
+            ActionKind::CopyAgain => words::copy_again(l, node),
+            ActionKind::Drain => words::drain(l, node),
+            ActionKind::Undrain => words::undrain(l, node),
+        }
+    }
+
+    pub(super) fn consequence(&self) -> String {
+        let (l, node) = (self.visit.language, self.node);
+        match self.kind {
+            ActionKind::Move => words::moving(l, node),
+            ActionKind::Restart => words::restarting(l, node),
+            ActionKind::Start | ActionKind::StartAll => words::starting(l),
+            ActionKind::Stop => self.stopping(),
+            ActionKind::StopAll => words::away_until_started(l),
+            ActionKind::ForceStop => format!("{} {}", words::forcing(l), self.stopping()),
+            ActionKind::CopyAgain => words::copying(l, node),
+            ActionKind::Drain => words::draining(l, node),
+            ActionKind::Undrain => words::undraining(l, node),
+        }
+    }
+
+    fn stopping(&self) -> String {
+        let (l, verdict) = (self.visit.language, &self.module.verdict);
+        let others = verdict.serving.iter().filter(|node| *node != self.node).count();
+        let follows = |node: &&str| {
+            card::seen(self.picture, self.module, node) == Some((State::Second, Phase::Ready))
+        };
+        match (others, Self::reserve(self.module).filter(follows)) {
+            (0, Some(other)) if verdict.protection == Protection::Protected => {
+                words::other_takes_over(l, other, self.node)
+            }
+            (0, Some(other)) => words::other_may_not(l, other),
+            (0, None) => words::away_until_started(l),
+            _ if others == verdict.serving.len() => words::unnoticed(l, self.node),
+            _ => words::others_go_on(l, self.node),
+        }
+    }
+
+    pub(super) fn command(&self) -> String {
+        let (name, word) = (&self.module.name, word_of(self.kind.order()));
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        let hosts = match self.node {
+            "" => "\"*\"".to_owned(),
+            node if node.chars().all(is_plain) => node.to_owned(),
+            node => format!("'{}'", node.replace('\'', r"'\''")),
+        };
+        let line = |words: &str| format!("havre -H {hosts} {words} -m {name}");
+        match self.kind {
+            ActionKind::Move => format!("havre swap -m {name}"),
+            ActionKind::Drain | ActionKind::Undrain => line(&format!("farm {word}")),
+            ActionKind::CopyAgain => format!("{}; {}", line(word), line("second --fullsync")),
+            _ => line(word),
+        }
+    }
+
+    pub(super) fn path(&self) -> String {
+        let (name, word) = (&self.module.name, self.kind.row().1);
+        format!("/modules/{name}/actions/{word}?node={}", escaped(self.node))
+    }
+
+    pub(super) fn button(&self) -> Markup {
+        html! {
+            @if self.refusal().is_some() {
+                button disabled { (self.label()) }
+            } @else if self.kind.is_harmless() {
+                form id=(self.path()) method="post" action=(self.path()) {
+                    button.main { (self.label()) }
+                }
+            } @else {
+                a.btn href=(self.path()) { (self.label()) "…" }
+            }
+        }
+    }
+
+    /// The button, and beside it why it is disabled.
+    pub(crate) fn explained(&self) -> Markup {
+        html! { (self.button()) @if let Some(why) = self.refusal() { span.help { (why) } } }
+    }
+}

@@ -1,0 +1,186 @@
+//! Maintenance: checks, or the automatic takeover, are switched off until a time, so that nobody can
+//! forget them. The end is durable before anything is switched, and every node keeps it.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use axum::{Form, extract::Path};
+use havre_core::{checks_record::MaintenanceSwitch, status::ModuleStatus};
+use maud::{Markup, html};
+use serde::{Deserialize, Serialize};
+use tracing::debug;
+
+use super::words;
+use crate::{
+    overview::card,
+    page::{
+        self,
+        answer::{FormAnswer, FormResult},
+        parts::{Tone, fact, moment},
+    },
+    picture::{ClusterPicture, ModulePicture},
+    service::{Console, now_ms},
+    visit::{AccountRole, Visit},
+};
+
+const PREFIX: &str = "maintenance/";
+const OFFERED_SECONDS: [u64; 4] = [1_800, 7_200, 28_800, SECONDS_MAX];
+const SECONDS_MAX: u64 = 86_400;
+/// Pause between two looks at the clock during a maintenance.
+const PERIOD: Duration = Duration::from_secs(2);
+/// How much later another node ends it, for a node of a release without console.
+const DEPUTY_DELAY_MS: u64 = 10_000;
+
+/// What was switched off on one node.
+#[derive(Serialize, Deserialize)]
+struct Pause {
+    module: String,
+    node: String,
+    switches: BTreeSet<MaintenanceSwitch>,
+    until_ms: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct MaintenanceForm {
+    seconds: u64,
+    /// Present if the takeover pauses too.
+    failover: Option<String>,
+}
+
+fn key(module: &str, node: &str) -> String {
+    format!("{PREFIX}{module}/{node}")
+}
+
+/// The switches that somebody has turned off.
+fn switched_off(status: &ModuleStatus) -> BTreeSet<MaintenanceSwitch> {
+    let positions = status.checks.switches;
+    let all = [
+        (MaintenanceSwitch::Errd, positions.errd),
+        (MaintenanceSwitch::Checker, positions.checker),
+        (MaintenanceSwitch::Failover, positions.failover.unwrap_or(true)),
+    ];
+    all.into_iter().filter(|(_, on)| !on).map(|(switch, _)| switch).collect()
+}
+
+pub(super) fn section(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let (l, name, may) = (visit.language, &module.name, visit.may(AccountRole::Control));
+    let is_paused = |node: &&String| {
+        picture.status(node, name).is_some_and(|status| !switched_off(status).is_empty())
+    };
+    let paused: Vec<&String> = module.members.iter().filter(is_paused).collect();
+    let until = |node: &str| match visit.console.shared.get::<Pause>(&key(name, node)) {
+        Some(pause) => html! { (words::paused_until(l, node)) " " (moment(pause.until_ms)) },
+        None => html! { (words::paused_for_ever(l, node)) },
+    };
+    html! {
+        section.card {
+            h2 { (words::maintenance(l)) }
+            p { (words::maintenance_is(l)) }
+            div #paused .stacked data-region {
+                @for node in &paused { (fact(Tone::Warn, until(node))) }
+                @if may && !paused.is_empty() {
+                    form #resume .acts method="post" action={ "/modules/" (name) "/maintenance/end" } {
+                        button.main { (words::end_maintenance(l)) }
+                    }
+                }
+            }
+            @if may {
+                form.stacked method="post" action={ "/modules/" (name) "/maintenance" } {
+                    @if card::is_mirror(picture, module) {
+                        label.choice { input type="checkbox" name="failover"; (words::no_takeover(l)) }
+                    }
+                    div.acts {
+                        select name="seconds" aria-label=(words::duration(l)) {
+                            @for seconds in OFFERED_SECONDS {
+                                option value=(seconds) { (l.span(Duration::from_secs(seconds))) }
+                            }
+                        }
+                        button { (words::begin_maintenance(l)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+pub(super) async fn begin(
+    visit: Visit,
+    Path(name): Path<String>,
+    Form(form): Form<MaintenanceForm>,
+) -> FormResult {
+    let (l, picture) = (visit.language, visit.console.picture());
+    let module = picture.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
+    for node in &module.members {
+        let Some(status) = picture.status(node, &name) else { continue };
+        let paused = pause(&visit, node, status, &form).await;
+        paused.map_err(|error| words::not_done(l, node, error))?;
+    }
+    Ok(FormAnswer::Show(Markup::default()))
+}
+
+async fn pause(
+    visit: &Visit,
+    node: &str,
+    status: &ModuleStatus,
+    form: &MaintenanceForm,
+) -> Result<()> {
+    let (console, key) = (&visit.console, key(&status.name, node));
+    let mut wanted = BTreeSet::from([MaintenanceSwitch::Errd, MaintenanceSwitch::Checker]);
+    if form.failover.is_some() && status.safeguards.as_ref().is_none_or(|known| known.failover) {
+        wanted.insert(MaintenanceSwitch::Failover);
+    }
+    // What was off before stays off afterwards.
+    let mut switches = &wanted - &switched_off(status);
+    switches.extend(console.shared.get::<Pause>(&key).into_iter().flat_map(|old| old.switches));
+    let until_ms = now_ms() + form.seconds.min(SECONDS_MAX) * 1_000;
+    let pause = Pause { module: status.name.clone(), node: node.to_owned(), switches, until_ms };
+    console.shared.set(&key, &pause).await?;
+    pause.switch(console, &visit.caller().0, false).await
+}
+
+pub(super) async fn end(visit: Visit, Path(name): Path<String>) -> FormResult {
+    let (l, picture) = (visit.language, visit.console.picture());
+    let module = picture.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
+    for node in &module.members {
+        let Some(switches) = picture.status(node, &name).map(switched_off) else { continue };
+        let pause = Pause { module: name.clone(), node: node.clone(), switches, until_ms: 0 };
+        let ended = pause.end(&visit.console, &visit.caller().0).await;
+        ended.map_err(|error| words::not_done(l, node, error))?;
+    }
+    Ok(FormAnswer::Show(Markup::default()))
+}
+
+impl Pause {
+    async fn switch(&self, console: &Console, person: &str, on: bool) -> Result<()> {
+        let client = console.client(&self.node).on_behalf(person);
+        for switch in &self.switches {
+            client.switch(&self.module, *switch, on).await?;
+        }
+        Ok(())
+    }
+
+    async fn end(&self, console: &Console, person: &str) -> Result<()> {
+        self.switch(console, person, true).await?;
+        Ok(console.shared.remove(&key(&self.module, &self.node)).await?)
+    }
+}
+
+/// Ends each maintenance at its time, or when its node is back.
+pub(crate) async fn keep(console: Arc<Console>) {
+    let mut changes = console.shared.changes();
+    loop {
+        if console.shared.under::<Pause>(PREFIX).is_empty() && changes.changed().await.is_err() {
+            return;
+        }
+        tokio::time::sleep(PERIOD).await;
+        for pause in console.shared.under::<Pause>(PREFIX).into_values() {
+            let delay = if pause.node == console.own_name() { 0 } else { DEPUTY_DELAY_MS };
+            if now_ms() >= pause.until_ms + delay
+                && console.picture().status(&pause.node, &pause.module).is_some()
+                && let Err(error) = pause.end(&console, "end of maintenance").await
+            {
+                debug!(module = pause.module, node = pause.node, %error, "maintenance goes on");
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The question before an action, and the orders that follow a yes. The yes holds for the situation
+//! in which it was asked: "users notice nothing" is false once that server has taken over.
+
+use std::time::Duration;
+
+use axum::{
+    Form,
+    extract::{Path, Query},
+    response::{IntoResponse, Response},
+};
+use havre_core::effect::ModuleOrder;
+use maud::html;
+use serde::Deserialize;
+
+use super::{
+    action::{ActionKind, ActionOffer},
+    words,
+};
+use crate::{
+    history, orders,
+    page::{
+        self, Screen,
+        answer::{FormAnswer, FormResult, not_found},
+        parts::{Tone, command, note},
+    },
+    picture::{ClusterPicture, ModulePicture},
+    visit::Visit,
+};
+
+#[derive(Deserialize)]
+pub(super) struct ActionQuery {
+    /// A move may leave it out.
+    node: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ActionConsent {
+    /// Absent for actions that ask nothing.
+    situation: Option<String>,
+}
+
+/// What the consequences of an action depend on.
+fn situation(module: &ModulePicture) -> String {
+    format!("{} {}", module.verdict.protection.word(), module.verdict.serving.join(" "))
+}
+
+fn offered<'a>(
+    visit: &'a Visit,
+    picture: &'a ClusterPicture,
+    (name, word): &(String, String),
+    query: &'a ActionQuery,
+) -> Option<(&'a ModulePicture, ActionOffer<'a>)> {
+    let (module, kind) = (picture.module(name)?, ActionKind::named(word)?);
+    let node = match &query.node {
+        _ if kind.is_for_all() => "",
+        Some(node) => module.members.contains(node).then_some(node)?,
+        None if kind == ActionKind::Move => {
+            ActionOffer::reserve(module).unwrap_or(module.members.last()?)
+        }
+        None => return None,
+    };
+    Some((module, ActionOffer::new(visit, picture, module, kind, node)))
+}
+
+pub(super) async fn ask(
+    visit: Visit,
+    Path(path): Path<(String, String)>,
+    Query(query): Query<ActionQuery>,
+) -> Response {
+    let (l, picture) = (visit.language, visit.console.picture());
+    let Some((module, offer)) = offered(&visit, &picture, &path, &query) else {
+        return not_found(&visit, &format!("{}/{}", path.0, path.1));
+    };
+    let is_brief = matches!(offer.kind, ActionKind::Move | ActionKind::Restart);
+    let gaps: Vec<Duration> = match is_brief {
+        true => history::recent_gaps(&visit.console, &module.name, offer.kind.order()).await,
+        false => Vec::new(),
+    };
+    let gaps: Vec<String> = gaps.into_iter().map(|gap| l.span(gap)).collect();
+    let (title, refusal) = (words::question(l, &module.name, offer.label()), offer.refusal());
+    let content = html! {
+        form.card.narrow method="post" action=(offer.path()) {
+            input type="hidden" name="situation" value=(situation(module));
+            h1 { (title) }
+            p #consequence {
+                (offer.consequence())
+                @if !gaps.is_empty() { " " strong { (words::waited(l, gaps.join(" · "))) } }
+            }
+            @if let Some(why) = &refusal { (note(Tone::Warn, why)) }
+            div.acts {
+                a.btn href={ "/modules/" (module.name) } aria-describedby="consequence" autofocus {
+                    (words::change_nothing(l))
+                }
+                button.main[is_brief].danger[!is_brief] disabled[refusal.is_some()] {
+                    (offer.label())
+                }
+            }
+            (command(l, &offer.command()))
+        }
+    };
+    page::whole(&visit, Screen::Application, &title, content).into_response()
+}
+
+pub(super) async fn answered(
+    visit: Visit,
+    Path(path): Path<(String, String)>,
+    Query(query): Query<ActionQuery>,
+    Form(consent): Form<ActionConsent>,
+) -> FormResult {
+    let (l, picture) = (visit.language, visit.console.picture());
+    let (module, offer) = offered(&visit, &picture, &path, &query)
+        .ok_or_else(|| page::words::not_found(l, format!("{}/{}", path.0, path.1)))?;
+    let is_stale = consent.situation.is_some_and(|asked| asked != situation(module));
+    if let Some(why) = is_stale.then(|| words::has_changed(l)).or_else(|| offer.refusal()) {
+        visit.console.note(&visit.caller(), &offer.command(), &why);
+        return Err(why.into());
+    }
+    // A task of its own: a page that is closed must not leave half of the nodes stopped.
+    let given = carry_out(visit.clone(), module.name.clone(), offer.kind, offer.takers());
+    tokio::spawn(given).await.expect("it is never aborted")
+}
+
+async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<String>) -> FormResult {
+    // A node carries out a start after the stop that is under way.
+    let then = (kind == ActionKind::CopyAgain).then_some(ModuleOrder::Second { full_resync: true });
+    for order in [kind.order()].into_iter().chain(then) {
+        let outcomes = orders::give(&visit.console, &visit.caller(), &name, order, &nodes).await;
+        let refusals: Vec<String> = (outcomes.into_iter())
+            .filter_map(|one| Some(words::not_done(visit.language, one.node, one.error?)))
+            .collect();
+        if !refusals.is_empty() {
+            return Err(refusals.join("\n").into());
+        }
+    }
+    Ok(FormAnswer::GoTo("/".to_owned()))
+}

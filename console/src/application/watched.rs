@@ -1,0 +1,85 @@
+//! What is watched, and what each server finds.
+
+use std::collections::BTreeSet;
+
+use havre_core::resource::{ResourceName, ResourceState};
+use maud::{Markup, html};
+
+use super::words;
+use crate::{
+    page::parts::{Tone, fact, moment},
+    picture::{ClusterPicture, ModulePicture},
+    words::Language,
+};
+
+/// `None` for the resources that only repeat the module's state and switches.
+fn label(l: Language, name: &ResourceName) -> Option<String> {
+    let id = name.id();
+    Some(match name.class() {
+        "rfs" | "usersetting" | "state" => return None,
+        "proc" => words::process(l, id),
+        "heartbeat" => words::heartbeats(l, id),
+        "tcp" => words::port(l, id),
+        "intf" => words::network_card(l, id),
+        "ip" => words::address(l, id),
+        _ => name.to_string(),
+    })
+}
+
+pub(super) fn table(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let statuses = module.members.iter().filter_map(|node| picture.status(node, &module.name));
+    let resources = statuses.flat_map(|status| &status.checks.resources);
+    let rows: BTreeSet<_> =
+        resources.filter_map(|found| Some((label(l, &found.name)?, &found.name))).collect();
+    let witness = |node: &String| picture.node(node)?.current()?.snapshot.node.witness;
+    let unknown = || fact(Tone::Off, words::not_known(l));
+    html! {
+        h2 { (words::watched(l)) }
+        table.stack {
+            thead { tr { td {} @for node in &module.members { th scope="col" { (node) } } } }
+            @for (label, name) in rows {
+                tr {
+                    th scope="row" { (label) }
+                    @for node in &module.members {
+                        @let found = finding(l, picture, module, node, name);
+                        td data-l=(node) { (found.unwrap_or_else(unknown)) }
+                    }
+                }
+            }
+            @if module.members.iter().any(|node| witness(node).is_some()) {
+                tr {
+                    th scope="row" { (words::witness(l)) }
+                    @for node in &module.members {
+                        td data-l=(node) {
+                            @match witness(node) {
+                                Some(true) => (fact(Tone::Ok, words::in_order(l))),
+                                Some(false) => (fact(Tone::Bad, words::no_answer(l))),
+                                None => (unknown()),
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn finding(
+    l: Language,
+    picture: &ClusterPicture,
+    module: &ModulePicture,
+    node: &str,
+    name: &ResourceName,
+) -> Option<Markup> {
+    let resources = &picture.status(node, &module.name)?.checks.resources;
+    let found = resources.iter().find(|found| found.name == *name)?;
+    let since = moment(picture.node(node)?.current()?.wall_ms(found.since));
+    Some(match found.state {
+        ResourceState::Up => fact(Tone::Ok, words::in_order(l)),
+        ResourceState::Down => {
+            fact(Tone::Bad, html! { (words::fails_since(l)) " " (since) br; (found.detail) })
+        }
+        _ if found.detail.is_empty() => html! { span.soft { (words::not_watched(l)) } },
+        _ => fact(Tone::Off, &found.detail),
+    })
+}

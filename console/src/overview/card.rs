@@ -1,0 +1,178 @@
+//! The servers of one application side by side: who runs it, who could take over, how fresh the
+//! data are. SafeKit's words stand small beside ours.
+
+use havre_core::{
+    status::{DrainState, FarmStatus, ModuleStatus, Phase, State},
+    verdict::Protection,
+};
+use maud::{Markup, html};
+
+use super::words;
+use crate::{
+    page::parts::{Tone, fact},
+    picture::{ClusterPicture, ModulePicture, sentences},
+    words::Language,
+};
+
+/// Parts into which a farm divides its clients.
+const BUCKETS: u32 = 256;
+
+fn statuses<'a>(
+    picture: &'a ClusterPicture,
+    module: &'a ModulePicture,
+) -> impl Iterator<Item = &'a ModuleStatus> {
+    module.members.iter().filter_map(|node| picture.status(node, &module.name))
+}
+
+/// The state of a node as it says, or else as its heartbeats do; `None` if it is silent.
+pub(crate) fn seen(
+    picture: &ClusterPicture,
+    module: &ModulePicture,
+    node: &str,
+) -> Option<(State, Phase)> {
+    let said = picture.status(node, &module.name).map(|status| (status.state, status.phase));
+    let mut peers = statuses(picture, module).flat_map(|status| &status.peers);
+    said.or_else(|| peers.find(|peer| peer.name == node && peer.alive)?.state)
+}
+
+pub(crate) fn is_stopped(picture: &ClusterPicture, module: &ModulePicture, node: &str) -> bool {
+    matches!(seen(picture, module, node), Some((State::Stop, _)))
+}
+
+pub(crate) fn is_mirror(picture: &ClusterPicture, module: &ModulePicture) -> bool {
+    statuses(picture, module).any(|status| status.farm.is_none() && status.peers.len() == 1)
+}
+
+pub(crate) fn addresses(l: Language, module: &ModulePicture) -> Markup {
+    let interfaces = module.installed.iter().flat_map(|installed| &installed.config.interfaces);
+    let all = interfaces.flat_map(|interface| &interface.addresses);
+    let all: Vec<String> = all.map(|address| address.addr.to_string()).collect();
+    html! { @if !all.is_empty() { span.help { (words::users_use(l, all.join(", "))) } } }
+}
+
+pub(crate) fn servers(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let server = |node: &String| server(l, picture, module, node);
+    html! {
+        @match &module.members[..] {
+            [left, right] if is_mirror(picture, module) => div.pair {
+                (server(left)) (wire(l, picture, module)) (server(right))
+            },
+            all => div.columns { @for node in all { (server(node)) } },
+        }
+        (progress(l, picture, module))
+        @for advice in &module.verdict.advice { (fact(Tone::Warn, sentences::advice(l, advice))) }
+    }
+}
+
+fn server(l: Language, picture: &ClusterPicture, module: &ModulePicture, node: &String) -> Markup {
+    let (seen, status) = (seen(picture, module, node), picture.status(node, &module.name));
+    let serves = module.verdict.serving.contains(node);
+    let answers = picture.node(node).is_some_and(|node| node.current().is_some());
+    let role = match seen {
+        None if answers => words::not_configured(l),
+        None => words::silent(l),
+        Some((State::Stop, _)) => words::stopped(l),
+        Some((State::Second, _)) if module.verdict.protection == Protection::Protected => {
+            words::ready(l)
+        }
+        Some((State::Second, Phase::Ready)) => words::follows(l),
+        Some((State::Second, _)) => words::not_ready(l),
+        Some((_, Phase::Transient)) => words::changes(l),
+        Some((State::Wait, _)) => words::waits(l),
+        Some(_) if serves => words::runs(l),
+        Some(_) => words::should_run(l),
+    };
+    html! {
+        div.srv.run[serves] {
+            h3 { (node) }
+            div.role { (role) @if let Some((state, _)) = seen { " " span.tag { (state) } } }
+            @match (status, seen) {
+                (Some(status), _) => (facts(l, picture, node, status)),
+                (None, Some(_)) => (fact(Tone::Off, words::only_heard(l))),
+                (None, None) if answers => {}
+                (None, None) => (fact(Tone::Off, words::power_or_network(l))),
+            }
+        }
+    }
+}
+
+fn has_data(status: &ModuleStatus) -> bool {
+    let replicated = status.safeguards.as_ref().map(|known| known.replicated);
+    replicated.unwrap_or(status.lineage.current.is_some())
+}
+
+fn facts(l: Language, picture: &ClusterPicture, node: &str, status: &ModuleStatus) -> Markup {
+    // A node that hears nobody cannot know whether the other went on without it.
+    let is_sure = status.application || status.peers.iter().all(|peer| peer.alive);
+    html! {
+        @if let Some(farm) = status.farm.as_ref().filter(|_| status.state == State::Up) {
+            (share(l, farm))
+        }
+        @match (has_data(status), status.up_to_date, is_sure) {
+            (false, ..) => {}
+            (_, true, true) => (fact(Tone::Ok, words::up_to_date(l))),
+            (_, true, false) => (fact(Tone::Off, words::may_be_old(l))),
+            (_, false, _) => (fact(Tone::Warn, words::not_up_to_date(l))),
+        }
+        @if let Some(reason) = &status.wait {
+            (fact(Tone::Warn, sentences::wait(l, picture, node, reason).0))
+        }
+        @if let Some(problem) = &status.problem {
+            (fact(Tone::Bad, html! { span lang="en" { (problem) } }))
+        }
+    }
+}
+
+fn share(l: Language, farm: &FarmStatus) -> Markup {
+    html! {
+        @for group in &farm.groups {
+            label.small {
+                (words::share(l, (u32::from(group.share) * 100 + BUCKETS / 2) / BUCKETS))
+                @if farm.groups.len() > 1 { " (" (group.name) ")" }
+                progress value=(group.share) max=(BUCKETS) {}
+            }
+        }
+        @if farm.drain != DrainState::No { (fact(Tone::Warn, words::drained(l, farm.connections))) }
+    }
+}
+
+/// What passes between the two servers of a mirror.
+fn wire(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    const CUT: &str = "M4 15h46m40 0h46M60 4l20 22m0-22L60 26";
+    const IDLE: &str = "M4 15h132";
+    let any = |test: fn(&ModuleStatus) -> bool| statuses(picture, module).any(test);
+    let arrow = match module.verdict.serving.first() == module.members.first() {
+        true => "M4 15h124m-14-11 14 11-14 11",
+        false => "M136 15H12m14-11L12 15l14 11",
+    };
+    let (shape, text) = if any(|status| status.peers.iter().any(|peer| !peer.alive)) {
+        (CUT, words::no_contact(l))
+    } else if any(|status| status.resync.is_some()) {
+        (arrow, words::catches_up(l))
+    } else if any(has_data)
+        && any(|s| matches!((s.state, s.phase), (State::Prim, _) | (State::Second, Phase::Ready)))
+    {
+        (arrow, words::copied_at_once(l))
+    } else {
+        (IDLE, words::hear_each_other(l))
+    };
+    html! { div.wire { svg viewBox="0 0 140 30" aria-hidden="true" { path d=(shape) {} } (text) } }
+}
+
+/// Only the primary knows how far a copy is.
+fn progress(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let known = statuses(picture, module).filter_map(|status| status.resync);
+    let known = known.max_by_key(|copy| copy.bytes_total).filter(|copy| copy.bytes_total > 0);
+    let Some(copy) = known else { return Markup::default() };
+    let [done, total, sent] =
+        [copy.bytes_done, copy.bytes_total, copy.bytes_copied].map(|count| l.bytes(count));
+    html! {
+        label.help {
+            progress value=(copy.bytes_done) max=(copy.bytes_total) {}
+            (words::compared(l, done, total, sent))
+            @if let Some(speed) = copy.bytes_done.checked_div(copy.elapsed.as_secs()) {
+                " · " (l.bytes(speed)) "/s"
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The routes that `havre_runtime::admin` serves, for the description of the interface.
+
+use havre_core::checks_record::LoopStatus;
+use havre_runtime::{
+    admin::{
+        ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames, NodeSnapshot,
+        RemovedModule, StagedConfiguration,
+        api::{self, checks},
+        configuration::StageQuery,
+    },
+    modules::setup::SetupReport,
+};
+
+use super::Operation;
+
+pub(super) fn operations() -> Vec<Operation> {
+    let (get, post) = (Operation::get, Operation::post);
+    let log = |path, summary| get(path, summary).query::<api::LogQuery>().answers::<LogReply>();
+    vec![
+        get("/api/v1/status", "The state of this node.").answers::<NodeSnapshot>(),
+        get("/api/v1/about", "Host, system and version.").answers::<NodeDescription>(),
+        get("/api/v1/nodes", "The nodes; `/api/v1/nodes/NODE/...` asks one. On the socket only.")
+            .answers::<NodeNames>(),
+        log("/api/v1/log", "The log of the node."),
+        log("/api/v1/commands", "The orders that this node was given."),
+        log("/api/v1/modules/{name}/log", "The log of a module."),
+        post("/api/v1/modules/{name}/log", "Writes a text into the log.")
+            .query::<api::PrintQuery>()
+            .takes_media("text/plain"),
+        get("/api/v1/modules/{name}/explain", "Which node of a farm takes a client.")
+            .query::<api::ExplainQuery>()
+            .answers::<ExplainReply>(),
+        post("/api/v1/modules/{name}/{order}", "Gives an order to this node.")
+            .query::<api::OrderQuery>(),
+        post("/api/v1/modules/{name}/resource", "Sets a resource.")
+            .query::<checks::ResourceQuery>(),
+        post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")
+            .query::<checks::SwitchQuery>(),
+        post("/api/v1/modules/{name}/class", "Switches a class of checkers.")
+            .query::<checks::ClassQuery>(),
+        post("/api/v1/modules/{name}/loop", "Reads or changes the loop guard.")
+            .query::<checks::LoopQuery>()
+            .answers::<LoopStatus>(),
+        post("/api/v1/reload", "Reads the active modules again."),
+        get("/api/v1/configurations", "The installed modules.").answers::<Vec<InstalledEntry>>(),
+        post("/api/v1/configurations/{name}/stage", "Checks and stores a package.")
+            .query::<StageQuery>()
+            .takes_media("application/zip")
+            .answers::<StagedConfiguration>(),
+        post("/api/v1/configurations/{name}/apply", "Puts the staged package in force.")
+            .answers::<SetupReport>(),
+        post("/api/v1/configurations/{name}/unstage", "Discards the staged package."),
+        post("/api/v1/configurations/{name}/deconfig", "Runs a stopped module no longer.")
+            .answers::<SetupReport>(),
+        post("/api/v1/configurations/{name}/uninstall", "Removes a module.")
+            .answers::<RemovedModule>(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_route_of_the_daemon_is_described() {
+        let sources = [
+            include_str!("../../../runtime/src/admin/api.rs"),
+            include_str!("../../../runtime/src/admin/api/checks.rs"),
+            include_str!("../../../runtime/src/admin/configuration.rs"),
+        ];
+        let routes = sources.iter().flat_map(|source| source.split(".route(\"").skip(1));
+        let paths = routes.filter_map(|rest| rest.split('"').next());
+        let served: std::collections::BTreeSet<_> = paths.filter(|p| !p.contains('*')).collect();
+        assert_eq!(served, super::operations().iter().map(|operation| operation.path).collect());
+    }
+}
