@@ -5,6 +5,7 @@
 //! the simulator.
 
 pub mod application;
+mod console;
 mod farm;
 pub mod postgresql;
 mod report;
@@ -12,14 +13,13 @@ mod simulated;
 pub mod workload;
 
 use std::{
-    io::Read,
     path::Path,
     process::ExitCode,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail};
-use havre_core::status::State;
+use havre_core::{effect::ModuleOrder, status::State};
 use havre_runtime::cli::DemoArgs;
 
 use crate::lab::{
@@ -67,11 +67,27 @@ pub fn run(args: &DemoArgs) -> Result<ExitCode> {
     print!("{report}");
     if args.keep {
         say("the cluster runs on. From another terminal, as root:");
-        keep(&pair.cluster, "state", None, directory.path())?;
+        keep(&mut pair.cluster, "state", None, directory.path())?;
+        start_again(&pair)?;
     }
     application.verify(&pair)?.lines().for_each(say);
     drop(pair);
     Ok(if report.lost() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The last checks need the pair as it was; the user may have stopped it.
+fn start_again(pair: &LaboratoryPair) -> Result<()> {
+    let begun = Instant::now();
+    while let Err(error) = pair.wait_until_whole(TIMEOUT) {
+        if begun.elapsed() > LIMIT {
+            return Err(error);
+        }
+        for node in [0, 1] {
+            // Refused where it is started.
+            let _ = pair.order(node, ModuleOrder::Start);
+        }
+    }
+    Ok(())
 }
 
 fn say(text: &str) {
@@ -199,7 +215,7 @@ pub fn read_back(pair: &LaboratoryPair, application: &Application) -> Result<Vec
 
 /// Says how to enter the machines of the nodes and of the clients, and leaves everything running
 /// until the user has seen enough. `words`: what to ask a node.
-fn keep(cluster: &Cluster, words: &str, clients: Option<&str>, directory: &Path) -> Result<()> {
+fn keep(cluster: &mut Cluster, words: &str, clients: Option<&str>, directory: &Path) -> Result<()> {
     let program = std::env::current_exe()?;
     for node in 0..cluster.nodes() {
         let machine = cluster.lab().machine(node);
@@ -212,8 +228,7 @@ fn keep(cluster: &Cluster, words: &str, clients: Option<&str>, directory: &Path)
         );
     }
     clients.iter().for_each(|line| println!("  {line}"));
-    say(&format!("files are in {}; press Enter to end", directory.display()));
-    // The end of the input ends the demonstration too.
-    let _ = std::io::stdin().read(&mut [0])?;
-    Ok(())
+    say(&format!("files are in {}", directory.display()));
+    console::offer(cluster)?;
+    console::switch_power(cluster)
 }

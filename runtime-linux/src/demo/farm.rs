@@ -73,7 +73,7 @@ pub(super) fn run(args: &DemoArgs) -> Result<ExitCode> {
         let first = farm.cluster.lab().machine(farm.client()).first_process();
         let address = farm.address().ip();
         let clients = first.map(|f| format!("clients: nsenter -n -t {f} curl http://{address}/"));
-        keep(&farm.cluster, "state -v", clients.as_deref(), directory.path())?;
+        keep(&mut farm.cluster, "state -v", clients.as_deref(), directory.path())?;
     }
     drop(farm);
     Ok(if report.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
