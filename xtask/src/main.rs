@@ -26,7 +26,7 @@ const USAGE: &str = "usage: cargo xtask COMMAND
   docs [--check] generate docs/user/reference and docs/man, or compare
   bpf [--write]  build the packet filter for the kernel and compare it with ebpf/prebuilt, or
                  replace that; installs what this needs under target/cross-tools
-  windows        check that core, runtime and sim compile for Windows; installs what this needs at
+  windows        check that the portable crates compile for Windows; installs what this needs at
                  the same place, apart from a C compiler
   kernels [SERIES...]
                  run the tests that depend on the kernel on others, in virtual machines: 6.1, 6.12
@@ -44,9 +44,7 @@ fn main() -> ExitCode {
         ["docs", "--check"] => docs::check(&root),
         ["bpf"] => tell("the packet filter", "is what its sources give", bpf::check(&root)),
         ["bpf", "--write"] => bpf::write(&root),
-        ["windows"] => {
-            tell("the check for Windows", "passes: core, runtime, sim", windows::check(&root))
-        }
+        ["windows"] => tell("the check for Windows", "passes", windows::check(&root)),
         ["kernels", series @ ..] => kernels::run(&root, series),
         _ => {
             eprintln!("{USAGE}");

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::cross::{Checked, Tools};
 
 const TARGET: &str = "x86_64-pc-windows-gnu";
-const PACKAGES: [&str; 3] = ["havre-core", "havre-runtime", "havre-sim"];
+const PACKAGES: [&str; 4] = ["havre-core", "havre-runtime", "havre-sim", "havre-console"];
 /// Compiles the C parts of `ring`; and the package that has it.
 const COMPILER: (&str, &str) = ("x86_64-w64-mingw32-gcc", "gcc-mingw-w64-x86-64-win32");
 
