@@ -45,8 +45,8 @@ async fn overview(visit: Visit) -> Markup {
                     div.head { h2 { (module.name) } (card::addresses(l, module)) }
                     @if cards.len() > 1 { (verdict(l, &picture, module)) }
                     (card::servers(l, &picture, module))
-                    (incident.unwrap_or_default())
                     (next_steps(&visit, &picture, module))
+                    (incident.unwrap_or_default())
                 }
             }
             @if !lines.is_empty() {

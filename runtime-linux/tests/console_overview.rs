@@ -46,6 +46,7 @@ fn every_open_page_follows_a_takeover_or_says_that_it_is_old() {
     first.wait_for_text("This page has lost node1");
     first.wait_for("text=Go on at node2");
     assert_eq!(first.eval("all('#content .btn').every(button => button.inert)"), true);
+    assert!(!first.text().contains("is protected"), "an old verdict is no verdict");
     first.inspect("1-overview-lost-contact");
     for page in tabs.iter().chain([&second]) {
         page.call("Page.bringToFront", json!({}));
@@ -110,6 +111,7 @@ fn actions_ask_first_say_why_not_and_are_on_record() {
     page.click("text=Start on node2");
     act("stop-all");
     page.wait_for("text=Start on all servers");
+    page.wait_for_text("anna, from");
     page.inspect("1-overview-stopped");
     page.click("text=Start on all servers");
     page.wait_for_verdict("protected");
