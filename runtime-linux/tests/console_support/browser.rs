@@ -21,6 +21,7 @@ use super::{LIMIT, Tab};
 const START: &str = "exec chromium --headless --no-sandbox --remote-debugging-pipe --disable-gpu \
     --disable-quic --no-first-run --disable-background-networking --disable-component-update \
     --disable-sync --disable-extensions --no-proxy-server --no-startup-window --hide-scrollbars \
+    --disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,InitialWebUI \
     --lang=en-GB --user-data-dir=\"$HOME/profile\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
 
 #[derive(Clone)]
