@@ -70,7 +70,7 @@ async fn history(
     let story = story.ok_or_else(|| RefusedRequest(StatusCode::NOT_FOUND, not_found(l, &name)))?;
     let nodes = story.evidence.members.iter().zip(&story.logs).map(|(member, log)| HistorySource {
         name: member.name.clone(),
-        missing: !log.is_current,
+        missing: log.is_missing(),
         clock_offset_ms: log.offset_ms,
     });
     let incidents = story.incidents.iter().enumerate().rev().map(|(place, incident)| {

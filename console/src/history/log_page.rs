@@ -21,7 +21,7 @@ use crate::{
     words::Language,
 };
 
-const LINES_MAX: usize = 200;
+const LINES_MAX: usize = 150;
 const SEARCH_CHARS_MAX: usize = 200;
 /// The year 9999: later moments cannot be shown.
 const MOMENT_MS_MAX: u64 = 253_370_764_800_000;
@@ -57,6 +57,7 @@ pub(super) async fn show(visit: Visit, Query(query): Query<LogPageQuery>) -> Res
     let older = (lines.len() == LINES_MAX).then(|| older_path(&query, &lines));
     lines
         .retain(|line| !query.scripts || line.entry.is_output() || line.entry.source == "userplug");
+    lines.retain(|line| line.entry.level != 'D');
     let may_grow = query.before.is_none_or(|before| before > now_ms())
         || logs.iter().any(|log| !log.is_current);
     let title = words::log_of(l, &module.name);

@@ -32,6 +32,7 @@ const FRESH: Duration = Duration::from_millis(900);
 const ADDED_TO: Duration = Duration::from_secs(60);
 /// An entry reaches its file somewhat after the time that it bears.
 const OVERLAP_MS: u64 = 5_000;
+const BEHIND_MS_MAX: u64 = 4_000;
 /// Time from a question until pages go on without its answer.
 const PATIENCE_OWN: Duration = Duration::from_secs(2);
 const PATIENCE_OTHER: Duration = Duration::from_millis(400);
@@ -54,7 +55,7 @@ pub(super) struct LogCopy {
     /// How far the node's clock is ahead; `None`: not known.
     pub(super) offset_ms: Option<i64>,
     /// When the node was last asked with success; 0: never.
-    pub(super) read_ms: u64,
+    read_ms: u64,
     /// Whether it has answered the last question.
     pub(super) is_current: bool,
     is_awaited: bool,
@@ -74,7 +75,17 @@ impl LogCopy {
 
     /// Whether both tell the same.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.entries, &other.entries) && self.is_current == other.is_current
+        Arc::ptr_eq(&self.entries, &other.entries)
+            && self.known_until_ms() == other.known_until_ms()
+    }
+
+    pub(super) fn known_until_ms(&self) -> u64 {
+        if self.is_current { u64::MAX } else { self.read_ms }
+    }
+
+    /// A node that is only slow is always one answer behind, and is not called missing for that.
+    pub(super) fn is_missing(&self) -> bool {
+        now_ms().saturating_sub(self.known_until_ms()) > BEHIND_MS_MAX
     }
 
     /// Replaces the entries from `wanted.after` on, or all of them.

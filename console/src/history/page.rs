@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Incidents in the list.
-const LISTED_MAX: usize = 40;
+const LISTED_MAX: usize = 30;
 /// Smallest difference of clocks that is mentioned.
 const OFFSET_MS_MIN: u64 = 500;
 /// How long after an event the page looks for more: not every event changes the picture.
@@ -107,7 +107,7 @@ pub(super) fn remarks<'a>(
         @for (node, log) in logs {
             @let offset = log.offset_ms.unwrap_or(0);
             @let span = l.span(Duration::from_millis(offset.unsigned_abs()));
-            @if !log.is_current {
+            @if log.is_missing() {
                 (note(Tone::Off, words::part_missing(l, node)))
             } @else if log.offset_ms.is_none() {
                 p.help { (words::clock_not_known(l, node)) }
@@ -187,7 +187,7 @@ fn list(l: Language, story: &ModuleStory, chosen: Option<usize>) -> Markup {
                         a href={ (path(module)) "&at=" (one.began_ms) } aria-current=[current] {
                             (telling::headline(l, one))
                         }
-                        " " span.help { (telling::consequences(l, one)) }
+                        br; span.help { (telling::consequences(l, one)) }
                     };
                     li { (moment(one.began_ms)) (fact(telling::tone(one), text)) }
                 }

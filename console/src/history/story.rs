@@ -98,7 +98,7 @@ impl ModuleStory {
     /// Since when nothing has failed; `None` if a log is missing or an incident is under way.
     pub(super) fn calm_since_ms(&self) -> Option<u64> {
         let is_open = self.incidents.last().is_some_and(|last| last.ended_ms.is_none());
-        if is_open || self.logs.iter().any(|log| !log.is_current) {
+        if is_open || self.logs.iter().any(LogCopy::is_missing) {
             return None;
         }
         match self.incidents.iter().rposition(|one| one.cause.is_failure()) {
@@ -172,7 +172,7 @@ fn evidence(
 ) -> StoryEvidence {
     let member = |(name, log): (&String, &LogCopy)| {
         let from = log.corrected().next().map_or(u64::MAX, |(at_ms, _)| at_ms);
-        let known_ms = from..if log.is_current { u64::MAX } else { log.read_ms };
+        let known_ms = from..log.known_until_ms();
         let id = console.membership.config().node_named(name);
         StoryMember { name: name.clone(), id, known_ms }
     };

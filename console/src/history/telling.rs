@@ -17,7 +17,7 @@ use super::{
 use crate::{page::parts::Tone, words::Language};
 
 /// Steps of one incident that are told; the full log has the rest.
-pub(super) const STEPS_MAX: usize = 80;
+pub(super) const STEPS_MAX: usize = 60;
 
 pub(super) struct IncidentStep<'a> {
     pub(super) event: &'a StoryEntry,
@@ -76,7 +76,7 @@ fn cause_told(l: Language, cause: &IncidentCause, node: &str) -> String {
     match cause {
         IncidentCause::Silent => words::fell_silent(l, node),
         IncidentCause::Failed => words::failed(l, node),
-        IncidentCause::Unheard { by } => words::unheard(l, by, node),
+        IncidentCause::Unheard { by } => words::unheard(l, node.min(by), node.max(by)),
         IncidentCause::Restarted => words::began_anew(l, node),
         IncidentCause::Ordered { action, person: None } => deed(l, *action, node),
         IncidentCause::Ordered { action, person: Some(person) } => {
@@ -153,6 +153,10 @@ fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(To
         EventKind::AddressChanged { held: true } => (Tone::Ok, words::takes_address(l, node)),
         EventKind::AddressChanged { held: false } => (Tone::Ok, words::leaves_address(l, node)),
         EventKind::ScriptStarted { script } => match script.split(' ').next()? {
+            // The module has no such script, or a secondary runs it too.
+            name if event.entry.level == 'D' || (evidence.is_pair && name.ends_with("_both")) => {
+                return None;
+            }
             "start_prim" | "start_both" => (Tone::Ok, words::starts_application(l, node)),
             "stop_prim" | "stop_both" => (Tone::Warn, words::stops_application(l, node)),
             _ => return None,

@@ -124,6 +124,8 @@ impl<'a> Reader<'a> {
                 match to {
                     None => self.lost(place, other),
                     Some(_) if is_known && !self.silent.contains(&other) => {}
+                    // A new daemon is heard before it logs its start.
+                    Some(_) if self.restarts_next(other, place) => {}
                     Some(shown) => self.becomes(at_ms, other, NodeActivity::of(*shown)),
                 }
             }
@@ -160,7 +162,11 @@ impl<'a> Reader<'a> {
     fn lost(&mut self, place: usize, other: usize) {
         let StoryEntry { at_ms, node, .. } = self.evidence.events[place];
         let timeout = self.evidence.timeout_ms;
-        let last_heard = at_ms.saturating_sub(timeout);
+        // The last heartbeat may be a pulse older than the end of the incident before.
+        let early =
+            self.evidence.during(at_ms.saturating_sub(timeout)..at_ms.saturating_sub(timeout / 2));
+        let last_heard = early.iter().rfind(|event| shows_health(event));
+        let last_heard = last_heard.map_or(at_ms.saturating_sub(timeout), |event| event.at_ms);
         let meanwhile = at_ms.saturating_sub(timeout / 2)..at_ms + timeout + ECHO_MS;
         if self.logs(other, meanwhile) && !self.restarts_next(other, place) {
             self.mark(last_heard, other, MarkKind::UnheardBy(node));
@@ -204,6 +210,12 @@ impl<'a> Reader<'a> {
     fn mark(&mut self, at_ms: u64, node: usize, kind: MarkKind) {
         self.marks.push(TimelineMark { at_ms, node, kind });
     }
+}
+
+/// Whether a node has reached its place in a cluster that is whole.
+fn shows_health(event: &StoryEntry) -> bool {
+    let activity = event.kind().and_then(|kind| own_activity(kind, NodeActivity::Unknown));
+    matches!(activity, Some(NodeActivity::Runs | NodeActivity::Ready))
 }
 
 /// What a node does after it has logged this; `None`: the same as before.

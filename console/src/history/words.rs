@@ -7,9 +7,11 @@ crate::words::words! {
         "{node} ist verstummt" "{node} dejó de responder";
     failed(node)
         "{node} failed" "{node} est tombé en panne" "{node} ist ausgefallen" "{node} falló";
-    unheard(by, node)
-        "{by} no longer heard {node}" "{by} n’entendait plus {node}"
-        "{by} hörte {node} nicht mehr" "{by} dejó de oír a {node}";
+    unheard(one, other)
+        "Heartbeats between {one} and {other} were lost"
+        "Les signaux de vie entre {one} et {other} ont été perdus"
+        "Die Lebenszeichen zwischen {one} und {other} blieben aus"
+        "Se perdieron las señales de vida entre {one} y {other}";
     began_anew(node)
         "Havre started anew on {node} without having been stopped"
         "Havre a redémarré sur {node} sans avoir été arrêté"

@@ -142,11 +142,24 @@ fn a_swap_and_a_stop_of_both_are_one_incident_each_and_name_the_person() {
 }
 
 #[test]
+fn a_reboot_after_a_stop_is_no_failure_although_the_new_daemon_is_heard_first() {
+    let logs = Logs::pair().order(50, B, ModuleAction::Stop).state(50, B, STOP).state(50, A, ALONE);
+    let logs = logs.misses(55, A);
+    let started =
+        EventKind::StateChanged { from: BUSY, to: STOP, reason: StateReason::DaemonStarted };
+    let logs = logs.log(90, A, EventKind::RemoteChanged { to: Some(BUSY) }).log(90, B, started);
+    let changes = |mark: &TimelineMark| mark.kind == MarkKind::Becomes(NodeActivity::Changes);
+    assert!(!timeline::marks(&logs.0).iter().any(changes));
+    logs.tell(&["Stop on b, ordered by anna. The application kept running."]);
+}
+
+#[test]
 fn a_cut_cable_is_no_death_and_its_split_brain_stays_open() {
     let logs = Logs::pair().misses(103, B).misses(103, A).state(103, A, ALONE).state(104, B, ALONE);
-    let all = logs
-        .log(500, B, EventKind::SplitBrain { stays: false })
-        .tell(&["b no longer heard a; b took over. Both servers changed their data separately."]);
+    let all = logs.log(500, B, EventKind::SplitBrain { stays: false }).tell(&[
+        "Heartbeats between a and b were lost; b took over. Both servers changed their data \
+         separately.",
+    ]);
     assert_eq!(all[0].ended_ms, None);
 }
 
