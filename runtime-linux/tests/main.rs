@@ -3,6 +3,8 @@
 //!
 //! `cargo test -p havre-linux --test main pair_data::` runs those of one file.
 
+mod console_alarms;
+mod console_history;
 mod console_overview;
 mod console_support;
 mod farm_filter;
