@@ -19,6 +19,9 @@ enum ConsoleArguments {
     /// Accounts, addresses and certificates of the web console.
     #[command(subcommand)]
     Console(crate::access::command::AccessCommand),
+    /// Counts the files of a copy for the daemon.
+    #[command(hide = true)]
+    CountFiles(crate::choice::scan::CopyScan),
 }
 
 fn run(state_dir: &Path, matches: &ArgMatches) -> Result<ExitCode> {
@@ -27,6 +30,7 @@ fn run(state_dir: &Path, matches: &ArgMatches) -> Result<ExitCode> {
         match ConsoleArguments::from_arg_matches(matches)? {
             ConsoleArguments::Alarm(command) => command.run(state_dir).await,
             ConsoleArguments::Setup(command) => command.run(state_dir).await,
+            ConsoleArguments::CountFiles(scan) => Ok(scan.print().map(|()| ExitCode::SUCCESS)?),
             ConsoleArguments::Console(command) => command.run(state_dir).await,
         }
     })

@@ -20,6 +20,7 @@
 mod access;
 mod alarms;
 mod application;
+mod choice;
 mod commands;
 mod history;
 mod live;

@@ -35,6 +35,7 @@ impl RouteTable {
         let mut table = Self { operations: daemon::operations(), ..Self::default() };
         crate::access::routes(&mut table);
         crate::alarms::routes(&mut table);
+        crate::choice::routes(&mut table);
         crate::history::routes(&mut table);
         crate::application::routes(&mut table);
         crate::live::routes(&mut table);

@@ -138,7 +138,7 @@ async fn prepare(
 }
 
 /// The claims of one change.
-pub(super) struct HeldClaims<'a> {
+pub(crate) struct HeldClaims<'a> {
     console: &'a Console,
     path: String,
     holder: ClaimHolder,
@@ -146,7 +146,7 @@ pub(super) struct HeldClaims<'a> {
 }
 
 impl<'a> HeldClaims<'a> {
-    pub(super) fn new(console: &'a Console, caller: &Caller, module: &str) -> Self {
+    pub(crate) fn new(console: &'a Console, caller: &Caller, module: &str) -> Self {
         let number = u32::from_be_bytes(random().unwrap_or_default());
         let holder = ClaimHolder { by: caller.0.clone(), number };
         Self {
@@ -158,7 +158,7 @@ impl<'a> HeldClaims<'a> {
     }
 
     /// Returns the version that the node runs, if it has the module and its release tells.
-    pub(super) async fn take(
+    pub(crate) async fn take(
         &mut self,
         node: &'a str,
     ) -> Result<Option<SettingsVersion>, SettingsRefusal> {
@@ -175,14 +175,14 @@ impl<'a> HeldClaims<'a> {
         }
     }
 
-    pub(super) async fn renew(&self) -> Infallible {
+    pub(crate) async fn renew(&self) -> Infallible {
         loop {
             sleep(RENEWAL).await;
             self.tell_all(ClaimStep::Renew).await;
         }
     }
 
-    pub(super) async fn release(self) {
+    pub(crate) async fn release(self) {
         self.tell_all(ClaimStep::Release).await;
     }
 

@@ -14,7 +14,7 @@ use super::words;
 use crate::{page, words::Language};
 
 #[derive(Debug)]
-pub(super) enum SettingsRefusal {
+pub(crate) enum SettingsRefusal {
     /// This node has no module, earlier version or field of that name.
     Unknown(String),
     NotEditable(String),
@@ -39,7 +39,7 @@ pub(super) enum SettingsRefusal {
 
 impl SettingsRefusal {
     /// Quotes no value of the settings, so that it may stand in the command log.
-    pub(super) fn sentence(&self, l: Language) -> String {
+    pub(crate) fn sentence(&self, l: Language) -> String {
         match self {
             Self::Unknown(name) => page::words::not_found(l, name),
             Self::NotEditable(path) => words::not_editable(l, path),

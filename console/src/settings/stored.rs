@@ -15,7 +15,7 @@ use crate::service::Console;
 
 /// Digest of all files of a module, comments and scripts included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(super) struct SettingsVersion(pub(super) String);
+pub(crate) struct SettingsVersion(pub(super) String);
 
 impl SettingsVersion {
     pub(super) fn of(package: &Package) -> Self {

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    choice::scan::walk,
     setup::{machine::SetupMachine, words},
     words::Language,
 };
@@ -32,27 +33,9 @@ impl FolderFacts {
     pub(super) fn of(machine: &dyn SetupMachine, top: &Path, limit: Duration) -> io::Result<Self> {
         let (owner, free_bytes) = (owner_of(&fs::metadata(top)?), machine.room(top)?);
         let mut facts = Self { owner, free_bytes, ..Self::default() };
-        let begun = Instant::now();
-        let mut open = vec![fs::read_dir(top)?];
-        while let Some(folder) = open.last_mut() {
-            let Some(entry) = folder.next() else {
-                open.pop();
-                continue;
-            };
-            if begun.elapsed() > limit {
-                facts.more = true;
-                break;
-            }
-            // The application may be running: files come and go.
-            let Ok((path, kind)) = entry.and_then(|e| Ok((e.path(), e.metadata()?))) else {
-                continue;
-            };
-            if !kind.is_dir() {
-                facts.count(path.strip_prefix(top).unwrap_or(&path), &kind);
-            } else if !path.ends_with(".havre") {
-                open.extend(fs::read_dir(path));
-            }
-        }
+        facts.more = !walk(top, Instant::now() + limit, |file, metadata| {
+            facts.count(file.strip_prefix(top).unwrap_or(file), metadata);
+        })?;
         Ok(facts)
     }
 

@@ -1,0 +1,129 @@
+//! Screen 3: which server has the right data? For the first start, a split brain, a half copy, a
+//! lost server and a lost quorum. The verdict says whether there is anything to choose; [`facts`]
+//! tells what each copy holds, and [`procedure`] gives the orders.
+
+pub(crate) mod facts;
+mod page;
+mod procedure;
+pub(crate) mod scan;
+mod words;
+
+use std::time::Duration;
+
+use axum::{
+    Form,
+    extract::Path,
+    http::StatusCode,
+    routing::{get, post},
+};
+use havre_core::{
+    status::{Arbiter, ModuleStatus},
+    verdict::DataChoice,
+};
+use serde::Deserialize;
+
+use self::procedure::ChosenData;
+use crate::{
+    page::{
+        answer::{FormAnswer, FormRefusal, FormResult},
+        parts::{Tone, note},
+    },
+    picture::ClusterPicture,
+    routes::RouteTable,
+    visit::{AccountRole, Visit},
+};
+
+const PATH: &str = "/modules/{name}/data";
+/// After this time the browser is answered, and the orders go on without it.
+const ANSWER_LIMIT: Duration = Duration::from_secs(25);
+
+pub(crate) fn routes(table: &mut RouteTable) {
+    table.page(AccountRole::Monitor, PATH, get(page::show));
+    table.page(AccountRole::Control, PATH, post(choose));
+    facts::routes(table);
+}
+
+/// A mirror whose data can be chosen.
+struct OpenChoice<'a> {
+    module: &'a str,
+    kind: DataChoice,
+    /// Each node, with its status unless it is silent.
+    copies: [(&'a str, Option<&'a ModuleStatus>); 2],
+}
+
+impl<'a> OpenChoice<'a> {
+    fn of(picture: &'a ClusterPicture, name: &str) -> Option<Self> {
+        let module = picture.module(name)?;
+        let [one, other] = &module.members[..] else { return None };
+        let copies = [one, other].map(|node| (node.as_str(), picture.status(node, name)));
+        Some(Self { module: &module.name, kind: module.verdict.choice?, copies })
+    }
+
+    /// Changes when a person who decided on the earlier facts must look again.
+    fn fingerprint(&self) -> String {
+        let copies =
+            self.copies.map(|(_, status)| status.map(|own| (&own.lineage, own.application)));
+        blake3::hash(format!("{:?}{copies:?}", self.kind).as_bytes()).to_hex()[..16].to_owned()
+    }
+
+    /// Whether the node can run only if its settings stop asking for the witness.
+    fn drops_witness(&self) -> bool {
+        let mut known =
+            self.copies.iter().filter_map(|(_, status)| status.as_ref()?.safeguards.as_ref());
+        self.kind == DataChoice::NoQuorum && known.any(|own| own.arbiter == Arbiter::Witness)
+    }
+
+    fn role(&self) -> AccountRole {
+        if self.drops_witness() { AccountRole::Admin } else { AccountRole::Control }
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ChoiceForm {
+    keep: String,
+    /// The same name, as the person typed it.
+    typed: String,
+    /// Without quorum: the typed name of the server that is off for certain.
+    off: String,
+    /// The fingerprint of what the page showed.
+    seen: String,
+}
+
+impl ChoiceForm {
+    fn confirmed(&self, visit: &Visit, module: &str) -> Result<ChosenData, FormRefusal> {
+        let (l, picture) = (visit.language, visit.console.picture());
+        let open = OpenChoice::of(&picture, module).filter(|open| open.fingerprint() == self.seen);
+        let open = open.ok_or_else(|| words::has_changed(l))?;
+        if !visit.may(open.role()) {
+            return Err(FormRefusal::new(StatusCode::FORBIDDEN, words::needs_admin(l)));
+        }
+        let wrong = |sentence| FormRefusal::new(StatusCode::UNPROCESSABLE_ENTITY, sentence);
+        let chosen =
+            ChosenData::of(&open, &self.keep).ok_or_else(|| wrong(words::select_one(l)))?;
+        if self.typed.trim() != chosen.keep {
+            return Err(wrong(words::name_differs(l, &chosen.keep)));
+        }
+        if open.kind == DataChoice::NoQuorum && self.off.trim() != chosen.other {
+            return Err(wrong(words::confirm_off(l, &chosen.other)));
+        }
+        Ok(chosen)
+    }
+}
+
+async fn choose(
+    visit: Visit,
+    Path(name): Path<String>,
+    Form(form): Form<ChoiceForm>,
+) -> FormResult {
+    let l = visit.language;
+    let chosen = form.confirmed(&visit, &name)?;
+    // In a task of its own: a browser that goes away must not leave both servers stopped.
+    let work = tokio::spawn(async move { chosen.carry_out(&visit.console, &visit.caller()).await });
+    match tokio::time::timeout(ANSWER_LIMIT, work).await {
+        Ok(Ok(Ok(()))) => Ok(FormAnswer::GoTo("/".to_owned())),
+        Ok(Ok(Err(failure))) => Err(words::failed(l, failure).into()),
+        Ok(Err(ended)) => Err(words::failed(l, ended).into()),
+        Err(_) => Ok(FormAnswer::Show(note(Tone::Warn, words::goes_on(l)))),
+    }
+}

@@ -1,0 +1,135 @@
+//! What a node can tell of its copy: from its log, when it worked alone; from its directories, how
+//! much changed. Times are for people only: Havre decides nothing by them.
+
+use axum::{
+    Json,
+    extract::{Path, State as Shared},
+    http::StatusCode,
+    routing::get,
+};
+use havre_core::{
+    event::EventKind,
+    status::{Phase, State},
+};
+use havre_runtime::{
+    admin::{api::RefusedRequest, client::ClientError},
+    events::{log, time::ms_of_stamp},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::scan::{CopyContent, CopyScan};
+use crate::{
+    routes::{Operation, RouteTable},
+    service::{Console, ConsoleState},
+    visit::AccountRole,
+};
+
+/// Events of the log that are looked through.
+const EVENTS_MAX: usize = 10_000;
+
+/// One node's copy. Times are in milliseconds since 1970 on its clock.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CopyFacts {
+    pub(crate) history: CopyHistory,
+    /// Null if the files could not be counted.
+    pub(crate) content: Option<CopyContent>,
+}
+
+/// What the log tells since the copy last equalled the other; null where it tells nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CopyHistory {
+    pub(crate) in_sync_until: Option<u64>,
+    pub(crate) alone_since: Option<u64>,
+    pub(crate) alone_until: Option<u64>,
+}
+
+impl CopyHistory {
+    fn after(mut self, at: u64, from: (State, Phase), to: (State, Phase)) -> Self {
+        let in_sync = |shown| matches!(shown, (State::Prim, _) | (State::Second, Phase::Ready));
+        if in_sync(to) {
+            return Self::default();
+        }
+        if in_sync(from) {
+            self.in_sync_until = Some(at);
+        }
+        if to.0 == State::Alone {
+            (self.alone_since, self.alone_until) = (self.alone_since.or(Some(at)), None);
+        } else if from.0 == State::Alone {
+            self.alone_until = Some(at);
+        }
+        self
+    }
+
+    fn read(console: &Console, module: &str) -> Self {
+        let wanted = log::LogSelection {
+            count: EVENTS_MAX,
+            all: true,
+            after: None,
+            before: None,
+            search: None,
+        };
+        let entries = log::select_events(console.state_dir(), module, &wanted);
+        entries.unwrap_or_default().into_iter().fold(Self::default(), |history, entry| {
+            match (ms_of_stamp(&entry.time), entry.event.map(|event| event.kind)) {
+                (Some(at), Some(EventKind::StateChanged { from, to, .. })) => {
+                    history.after(at, from, to)
+                }
+                _ => history,
+            }
+        })
+    }
+}
+
+/// Asks a node, which may be this one. Takes some seconds if the copy is large.
+pub(crate) async fn of(
+    console: &Console,
+    node: &str,
+    module: &str,
+) -> Result<CopyFacts, ClientError> {
+    console.client(node).get(&format!("/api/v1/copies/{module}")).await
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let summary = "What this node's copy of a mirror holds, and when it worked alone.";
+    let operation = Operation::get("/api/v1/copies/{name}", summary).open_to(AccountRole::Monitor);
+    table.interface(operation.answers::<CopyFacts>(), get(tell));
+}
+
+async fn tell(
+    Shared(console): ConsoleState,
+    Path(name): Path<String>,
+) -> Result<Json<CopyFacts>, RefusedRequest> {
+    let installed = console.picture().module(&name).and_then(|module| module.installed.clone());
+    let Some(rfs) = installed.as_ref().and_then(|module| module.config.rfs.as_ref()) else {
+        let text = format!("no module \"{name}\" replicates files here");
+        return Err(RefusedRequest(StatusCode::NOT_FOUND, text));
+    };
+    let history = tokio::task::spawn_blocking(move || CopyHistory::read(&console, &name));
+    let history = history.await.unwrap_or_default();
+    let scan = CopyScan {
+        since_ms: history.in_sync_until.or(history.alone_since),
+        dirs: rfs.directories.iter().map(|replicated| replicated.dir.clone()).collect(),
+    };
+    let content = scan.in_own_process().await;
+    let content = content.inspect_err(|error| warn!(%error, "files cannot be counted")).ok();
+    Ok(Json(CopyFacts { history, content }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_time_since_the_copies_were_last_equal_counts() {
+        use State::{Alone, Prim, Stop};
+        let states = [Stop, Alone, Prim, Stop, Alone, Stop, Alone, Stop];
+        let history =
+            (1..).zip(states.windows(2)).fold(CopyHistory::default(), |so_far, (at, two)| {
+                so_far.after(at, (two[0], Phase::Ready), (two[1], Phase::Ready))
+            });
+        let (in_sync_until, alone_since, alone_until) = (Some(3), Some(4), Some(7));
+        assert_eq!(history, CopyHistory { in_sync_until, alone_since, alone_until });
+    }
+}

@@ -1,0 +1,237 @@
+//! The orders that lead from a choice of data to a running pair: the other node stops, the chosen
+//! one becomes primary, the other follows. A chosen node that serves already is not disturbed.
+
+use std::time::{Duration, Instant};
+
+use havre_core::{
+    config::edit,
+    effect::ModuleOrder,
+    generation::CopyState,
+    status::{ModuleStatus, Phase, State, WaitReason},
+};
+use havre_runtime::{
+    admin::{
+        api::Caller,
+        client::ClientError,
+        distribution::{DistributionRefused, PackageDistribution},
+    },
+    modules::ModuleFolders,
+    package::CONFIGURATION,
+};
+use thiserror::Error;
+use tokio::time::sleep;
+
+use super::OpenChoice;
+use crate::{service::Console, settings::claim::HeldClaims, words::Language};
+
+/// More than a script and its forced repetition may take by default.
+const STEP_LIMIT: Duration = Duration::from_mins(11);
+/// A node that is blocked for longer than a lease lasts will not go on by itself.
+const BLOCKED_MAX: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Why a choice was not carried out to its end. The orders given before stand.
+#[derive(Debug, Error)]
+pub(super) enum ChoiceFailure {
+    /// Somebody else is changing the module.
+    #[error("{0}")]
+    Unclaimed(String),
+    #[error("{0}: {1}")]
+    Request(String, ClientError),
+    #[error("{0} has no such module any more")]
+    Removed(String),
+    #[error("{0} runs the application and takes no orders from here: stop it there")]
+    OutOfReach(String),
+    #[error("{node} is {state}: {reason}")]
+    Stuck { node: String, state: State, reason: String },
+    #[error("quorum=\"none\" cannot be written into the active settings of this server")]
+    Unwritable,
+    #[error(transparent)]
+    Settings(#[from] DistributionRefused),
+}
+
+#[derive(Debug)]
+pub(super) struct ChosenData {
+    module: String,
+    pub(super) keep: String,
+    pub(super) other: String,
+    other_answers: bool,
+    serves: bool,
+    /// The copy is not known to be whole.
+    force: bool,
+    drops_witness: bool,
+}
+
+impl ChosenData {
+    /// `None` unless `keep` is a node of the module that answers.
+    pub(super) fn of(open: &OpenChoice<'_>, keep: &str) -> Option<Self> {
+        let place = open.copies.iter().position(|(node, _)| *node == keep)?;
+        let (status, (other, other_status)) = (open.copies[place].1?, open.copies[1 - place]);
+        Some(Self {
+            module: open.module.to_owned(),
+            keep: keep.to_owned(),
+            other: other.to_owned(),
+            other_answers: other_status.is_some(),
+            serves: is_primary(status.state),
+            force: status.lineage.copy == CopyState::Inconsistent,
+            drops_witness: open.drops_witness(),
+        })
+    }
+
+    /// The same steps on the command line.
+    pub(super) fn commands(&self) -> String {
+        let on = |node: &str, verb: &str| format!("havre -H {node} {verb} -m {}\n", self.module);
+        let stop = |node: &str| on(node, "stop") + &on(node, "waitstop");
+        let edit = "# write <service quorum=\"none\" ...> in userconfig.xml\n".to_owned();
+        let steps = [
+            (self.other_answers, stop(&self.other)),
+            (!self.serves, stop(&self.keep)),
+            (self.drops_witness, edit + &on(&self.keep, "module config")),
+            (!self.serves, on(&self.keep, if self.force { "prim --force" } else { "prim" })),
+            (self.other_answers, on(&self.other, "second")),
+        ];
+        steps.into_iter().filter_map(|(needed, lines)| needed.then_some(lines)).collect()
+    }
+
+    pub(super) async fn carry_out(
+        &self,
+        console: &Console,
+        caller: &Caller,
+    ) -> Result<(), ChoiceFailure> {
+        let mut claims = HeldClaims::new(console, caller, &self.module);
+        let done = Steps { chosen: self, console, caller }.claim_and_run(&mut claims).await;
+        claims.release().await;
+        let outcome = done.as_ref().map_or_else(ToString::to_string, |()| "accepted".to_owned());
+        console.note(
+            caller,
+            &format!("keep the data of {} -m {}", self.keep, self.module),
+            &outcome,
+        );
+        done
+    }
+}
+
+fn is_primary(state: State) -> bool {
+    matches!(state, State::Alone | State::Prim)
+}
+
+fn hears_primary(status: &ModuleStatus) -> bool {
+    status.peers.iter().filter_map(|peer| peer.state).any(|(state, _)| is_primary(state))
+}
+
+struct Steps<'a> {
+    chosen: &'a ChosenData,
+    console: &'a Console,
+    caller: &'a Caller,
+}
+
+impl<'a> Steps<'a> {
+    /// Of two people who choose at once, on whichever servers, one gets through.
+    async fn claim_and_run(&self, claims: &mut HeldClaims<'a>) -> Result<(), ChoiceFailure> {
+        let ChosenData { keep, other, other_answers, .. } = self.chosen;
+        let takes_part = |node: &&String| *node == keep || *node == other && *other_answers;
+        for node in self.console.nodes().iter().filter(takes_part) {
+            let taken = claims.take(node).await;
+            taken.map_err(|refusal| ChoiceFailure::Unclaimed(refusal.sentence(Language::En)))?;
+        }
+        tokio::select! {
+            done = self.run() => done,
+            never = claims.renew() => match never {},
+        }
+    }
+
+    async fn run(&self) -> Result<(), ChoiceFailure> {
+        let chosen @ ChosenData { keep, other, .. } = self.chosen;
+        if chosen.other_answers {
+            self.stop(other).await?;
+        } else if hears_primary(&self.status(keep).await?) {
+            return Err(ChoiceFailure::OutOfReach(other.clone()));
+        }
+        if !is_primary(self.status(keep).await?.state) {
+            self.stop(keep).await?;
+            if chosen.drops_witness {
+                self.drop_witness().await?;
+            }
+            // An order is judged by heartbeats, which may be behind the answers.
+            self.until(keep, |own| !hears_primary(own)).await?;
+            self.give(keep, ModuleOrder::Prim { full_resync: false, force: chosen.force }).await?;
+        }
+        self.until(keep, |own| is_primary(own.state) && own.phase == Phase::Ready).await?;
+        if chosen.other_answers {
+            let unheard = |own: &ModuleStatus| own.peers.iter().all(|peer| peer.state.is_none());
+            self.until(other, |own| hears_primary(own) || unheard(own)).await?;
+            // Not `start`: while the network is cut, that would make it primary again.
+            self.give(other, ModuleOrder::Second { full_resync: false }).await?;
+        }
+        Ok(())
+    }
+
+    async fn stop(&self, node: &str) -> Result<(), ChoiceFailure> {
+        if self.status(node).await?.state != State::Stop {
+            self.give(node, ModuleOrder::Stop).await?;
+        }
+        self.until(node, |own| own.state == State::Stop).await
+    }
+
+    async fn give(&self, node: &str, order: ModuleOrder) -> Result<(), ChoiceFailure> {
+        let client = self.console.client(node).on_behalf(&self.caller.0);
+        let given = client.give(&self.chosen.module, order, None).await;
+        given.map_err(|error| ChoiceFailure::Request(node.to_owned(), error))
+    }
+
+    /// From the node itself: the picture may be a moment behind an order.
+    async fn status(&self, node: &str) -> Result<ModuleStatus, ChoiceFailure> {
+        let said = self.console.client(node).status().await;
+        let said = said.map_err(|error| ChoiceFailure::Request(node.to_owned(), error))?;
+        let status = said.node.modules.into_iter().find(|one| one.name == self.chosen.module);
+        status.ok_or_else(|| ChoiceFailure::Removed(node.to_owned()))
+    }
+
+    async fn until(
+        &self,
+        node: &str,
+        done: impl Fn(&ModuleStatus) -> bool,
+    ) -> Result<(), ChoiceFailure> {
+        let (begun, mut moved) = (Instant::now(), Instant::now());
+        loop {
+            let status = self.status(node).await?;
+            if done(&status) {
+                return Ok(());
+            }
+            if status.phase != Phase::NotReady {
+                moved = Instant::now();
+            }
+            if moved.elapsed() > BLOCKED_MAX || begun.elapsed() > STEP_LIMIT {
+                let waits = status.wait.as_ref().map(WaitReason::to_string);
+                let reason = waits.unwrap_or_else(|| status.reason.to_string());
+                return Err(ChoiceFailure::Stuck {
+                    node: node.to_owned(),
+                    state: status.state,
+                    reason,
+                });
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// The lost node keeps the former settings, so it waits when it returns.
+    async fn drop_witness(&self) -> Result<(), ChoiceFailure> {
+        let ChosenData { module, keep, .. } = self.chosen;
+        let (folders, name) = (ModuleFolders::of(self.console.state_dir()), module.clone());
+        let packed = tokio::task::spawn_blocking(move || {
+            let (id, mut package) = folders.pack_active(&name).ok()??;
+            let file = package.files.get_mut(CONFIGURATION)?;
+            let text = str::from_utf8(&file.bytes).ok()?;
+            let service =
+                edit::elements(text)?.into_iter().find(|one| one.spec.name == "service")?;
+            file.bytes = service.with(text, "quorum", Some("none"))?.into_bytes();
+            Some((id, package.to_zip().ok()?))
+        });
+        let (id, package) = packed.await.ok().flatten().ok_or(ChoiceFailure::Unwritable)?;
+        let nodes = [(keep.clone(), self.console.client(keep))];
+        PackageDistribution { module, id, package: &package, nodes: &nodes }.run().await?;
+        let command = format!("module config -m {module} --local (quorum=\"none\")");
+        self.console.note(self.caller, &command, "accepted");
+        Ok(())
+    }
+}
