@@ -52,7 +52,7 @@ pub(super) async fn work(console: Arc<Console>, receiver: String) {
                 pause = PAUSE_MIN;
                 if let Err(error) = console.shared.set(&told_key(&about.module), &about.level).await
                 {
-                    warn!(module = about.module, %error, "an alarm may be repeated after a restart");
+                    warn!(module = about.module, %error, "a restart may repeat an alarm");
                 }
             }
             (DeliveryStage::Waiting, _) => {

@@ -150,7 +150,10 @@ fn form(l: Language, kind: &str, title: &str, fields: Markup) -> Markup {
                         }
                     }
                 }
-                label.choice { input type="checkbox" name="replace" value="true"; (words::replace(l)) }
+                label.choice {
+                    input type="checkbox" name="replace" value="true";
+                    (words::replace(l))
+                }
                 div.acts {
                     button.main { (words::save(l)) }
                     button name="test" value="true" { (words::test_unsaved(l)) }

@@ -53,7 +53,9 @@ pub(super) async fn show(visit: Visit) -> Markup {
         section.card {
             h2 { "Prometheus" }
             p { (words::metrics(l)) }
-            @for node in console.nodes() { p { code { (access::url_of(console, node)) "/metrics" } } }
+            @for node in console.nodes() {
+                p { code { (access::url_of(console, node)) "/metrics" } }
+            }
         }
     };
     page::whole(&visit, Screen::Alarms, &title, content)
@@ -89,8 +91,10 @@ fn card(visit: &Visit, ShownReceiver { name, language, target }: &ShownReceiver)
 
 pub(super) fn outcome(l: Language, delivery: &AlarmDelivery) -> (Tone, String) {
     let AlarmDelivery { node, receiver, .. } = delivery;
+    // Bad news do not look good for having been delivered.
+    let news = delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));
     match (delivery.stage, delivery.failure.as_ref().map(|failure| failure.told(l))) {
-        (DeliveryStage::Sent, _) => (Tone::Ok, words::sent(l, node, receiver)),
+        (DeliveryStage::Sent, _) => (news, words::sent(l, node, receiver)),
         (_, None) => (Tone::Off, words::sending(l, node, receiver)),
         (DeliveryStage::GivenUp, Some(why)) => (Tone::Bad, words::not_sent(l, node, receiver, why)),
         (DeliveryStage::Needless, Some(why)) => {

@@ -33,7 +33,7 @@ struct Logs(StoryEvidence, [Shown; 2]);
 impl Logs {
     /// Two nodes with a time-out of 3 s.
     fn new(shown: [Shown; 2]) -> Self {
-        let member = |(name, id): (&str, u8)| StoryMember {
+        let member = |(name, id): (&str, u16)| StoryMember {
             name: name.to_owned(),
             id: Some(NodeId(id)),
             known_ms: 0..u64::MAX,
