@@ -2,12 +2,14 @@
 on("DOMContentLoaded", () => {
   // Drafts may hold passwords: they end with the session.
   if (!one("#age")) delete sessionStorage.settings;
+  if (one("#withheld")) on("havre:session", ({ detail }) => detail.locked || location.reload());
   const form = one("#settings");
   if (!form) return;
   const text = one("#text"), lines = one("#lines"), key = form.action + form.dataset.part;
   const values = () => Object.fromEntries(new FormData(form)), fresh = values();
   const drafts = JSON.parse(sessionStorage.settings ?? "{}");
-  const keep = (name, draft) => sessionStorage.settings = JSON.stringify(Object.assign(drafts, { [name]: draft }));
+  const keep = (name, draft) =>
+    sessionStorage.settings = JSON.stringify(Object.assign(drafts, { [name]: draft }));
   const check = () => form.base.dispatchEvent(new Event("input", { bubbles: true }));
 
   function mark() {
@@ -23,14 +25,15 @@ on("DOMContentLoaded", () => {
   }
   function follow() {
     one("fieldset", form).disabled = !!one("#read-only");
-    check();
+    // A change that is being applied would look like somebody else's.
+    if (!form.ariaBusy) check();
   }
 
   form.oninput = ({ isTrusted }) => {
     // These buttons were made for the text as it was.
     for (const button of all("[formaction], [data-word]", form)) button.disabled = true;
     if (isTrusted) one("#applied")?.remove();
-    const edits = Object.entries(values()).filter(([name, value]) => value !== fresh[name]);
+    const edits = Object.entries(values()).filter(([name, value]) => name !== "base" && value !== fresh[name]);
     if (!one("#read-only")) keep(key, edits.length ? [...edits, ["base", form.base.value]] : []);
     mark();
   };
@@ -45,10 +48,8 @@ on("DOMContentLoaded", () => {
     if (line || word) text.focus();
     if (base) form.base.value = base;
     if (word || base) check();
-    if (discard === "") {
-      keep(key);
-      location.reload();
-    }
+    if (discard === "") keep(key);
+    if (discard === "" || base) location.reload();
   };
 
   if (one("#applied")) {

@@ -117,3 +117,8 @@ pub(crate) async fn hand_over(
 fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+/// Whether the person has been away, so that somebody else may sit at their browser.
+pub(crate) fn is_locked(visit: &Visit) -> bool {
+    sessions::of_visit(visit).is_none_or(|found| found.is_locked)
+}

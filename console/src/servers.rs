@@ -45,7 +45,8 @@ async fn show(visit: Visit) -> Markup {
                 }
             }
             @for node in &picture.nodes {
-                @for problem in node.current().iter().flat_map(|said| &said.snapshot.node.problems) {
+                @let problems = node.current().map(|said| &said.snapshot.node.problems);
+                @for problem in problems.into_iter().flatten() {
                     (note(Tone::Bad, html! { (node.name) ": " span lang="en" { (problem) } }))
                 }
             }

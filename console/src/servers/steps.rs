@@ -30,29 +30,30 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
         let lines = [format!("systemctl start {unit}"), format!("journalctl -u {unit} -n 50")];
         step(words::start_service(l), on, lines)
     };
+    let guide = |finding, title: String, steps: Markup| {
+        if found.contains(&finding) {
+            html! { div { h3 { (title) } ol.todo { (steps) } } }
+        } else {
+            html! { details { summary { (title) } ol.todo { (steps) } } }
+        }
+    };
     html! {
         h2 { (words::if_silent(l)) }
         @for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
-            details open[found.contains(&ServerFinding::Silent(node))] {
-                summary { (words::get_back(l, node)) }
-                ol.todo {
-                    li { (words::switch_on(l, addresses(console, node))) }
-                    (service(node, "havre"))
-                    li { (words::open_ports(l, cluster.port, admin_port)) }
-                    li { (words::start_applications(l, node)) }
-                }
-            }
+            (guide(ServerFinding::Silent(node), words::get_back(l, node), html! {
+                li { (words::switch_on(l, addresses(console, node))) }
+                (service(node, "havre"))
+                li { (words::open_ports(l, cluster.port, admin_port)) }
+                li { (words::start_applications(l, node)) }
+            }))
         }
         @if let Some(witness) = &cluster.witness {
-            details open[found.contains(&ServerFinding::WitnessSilent)] {
-                summary { (words::get_witness_back(l)) }
-                ol.todo {
-                    li { (words::leave_servers_on(l)) }
-                    li { (words::switch_on(l, &witness.addr)) }
-                    (service("witness", "havre-witness"))
-                    li { (words::open_witness_port(l, witness.port)) }
-                }
-            }
+            (guide(ServerFinding::WitnessSilent, words::get_witness_back(l), html! {
+                li { (words::leave_servers_on(l)) }
+                li { (words::switch_on(l, &witness.addr)) }
+                (service("witness", "havre-witness"))
+                li { (words::open_witness_port(l, witness.port)) }
+            }))
         }
     }
 }
@@ -90,7 +91,8 @@ fn replacement(l: Language, console: &Console, picture: &ClusterPicture, lost: &
             @for node in console.nodes().iter().filter(|node| *node != own) {
                 @let bundle = format!("havre-{node}.bundle");
                 @let join = format!("havre cluster join {bundle}");
-                (step(words::join(l, &bundle, node), node, [&join, "systemctl enable havre", restart]))
+                @let lines = [&join, "systemctl enable havre", restart];
+                (step(words::join(l, &bundle, node), node, lines))
             }
             @if modules().next().is_some() {
                 (step(words::send_settings(l, own), own, each("module config")))

@@ -1,8 +1,8 @@
 //! One change of a module's settings at a time, in the whole cluster.
 //!
-//! Who applies settings first claims the module on each node, in the order of `cluster.xml`, so that
-//! of two people exactly one gets through. A claim that is not renewed ends by itself: its holder
-//! may have died.
+//! Who applies settings first claims the module on each node, in the order of `cluster.xml`, so
+//! that of two people exactly one gets through. A claim that is not renewed ends by itself: its
+//! holder may have died.
 
 use std::{
     collections::BTreeMap,

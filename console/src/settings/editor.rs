@@ -61,6 +61,8 @@ pub(super) async fn show(
     let Some(module) = picture.module(&name) else { return not_found(&visit, &name) };
     let body = if !visit.may(AccountRole::Admin) {
         note(Tone::Off, words::admins_only(l))
+    } else if access::is_locked(&visit) {
+        html! { div #withheld { (note(Tone::Off, words::unlock_first(l))) } }
     } else if headers.contains_key("havre-refresh") {
         // An open page takes only the regions, which need no disk.
         html! {}
@@ -71,10 +73,13 @@ pub(super) async fn show(
             Err(refusal) => note(Tone::Bad, refusal.told(l)),
         }
     };
+    // Whom a change stops depends on these, and the page asks anew when this region changes.
+    let statuses = module.members.iter().filter_map(|node| picture.status(node, &name));
+    let states: String = statuses.map(|one| format!("{} {} ", one.state, one.phase)).collect();
     let title = words::title(l, &name);
     let content = html! {
-        h1 { (title) }
         div #standing .stacked data-region {
+            h1 data-states=(states) { (title) }
             (last_change(&visit, &name))
             (standing(l, &picture, module))
         }
@@ -85,7 +90,8 @@ pub(super) async fn show(
 
 pub(super) fn last_change(visit: &Visit, module: &str) -> Markup {
     html! {
-        @if let Some(LastChange { by, at_ms }) = visit.console.shared.get(&LastChange::key(module)) {
+        @let last = visit.console.shared.get(&LastChange::key(module));
+        @if let Some(LastChange { by, at_ms }) = last {
             p.soft { (words::last_change(visit.language, by)) " " (moment(at_ms)) }
         }
     }

@@ -174,6 +174,8 @@ impl FormField {
                 @if let ValueKind::Time(unit, least, most) = self.spec.kind {
                     @let (least, most) = (DurationText(least), DurationText(most));
                     span.help { (labels::time_range(l, least, most, unit.suffix())) }
+                } @else if self.spec.kind == ValueKind::Directory {
+                    span.help { (labels::files_stay(l)) }
                 }
             }
         }

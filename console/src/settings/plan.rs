@@ -6,7 +6,7 @@ use havre_core::{
         error::{ConfigErrors, Diagnostic, Severity},
         module::ServiceMode,
     },
-    status::State,
+    status::{Phase, State},
     verdict::VerdictCause,
 };
 use havre_runtime::{
@@ -96,10 +96,12 @@ impl ChangePlan {
         let picture = console.picture();
         let own = picture.status(console.own_name(), &self.module).map(|own| own.signature);
         let mut started = self.nodes(console, consent);
-        // A node that has missed an earlier change needs the stop that this change needed.
         started.retain(|node| {
             picture.status(node, &self.module).is_some_and(|status| {
-                status.state != State::Stop && (self.needs_stop || own != Some(status.signature))
+                // A node that waits takes no settings, although they may be why it waits.
+                let waits = (status.state, status.phase) == (State::Wait, Phase::NotReady);
+                let missed_a_change = own != Some(status.signature);
+                status.state != State::Stop && (self.needs_stop || waits || missed_a_change)
             })
         });
         started

@@ -57,7 +57,9 @@ pub(super) async fn show(
         (findings(l, &plan, &draft.edit))
         section.card {
             h2 { (words::what_changes(l)) }
-            @if !is_edited {
+            @if !is_edited && plan.base != plan.stored.version {
+                (note(Tone::Warn, html! { a href="" { (words::show_newer(l)) } }))
+            } @else if !is_edited {
                 p #unchanged .soft { (words::nothing_changed(l)) }
             } @else if !plan.has_errors() {
                 (changes(l, &plan))
@@ -126,7 +128,10 @@ fn findings(l: Language, plan: &ChangePlan, edit: &DraftEdit) -> Markup {
                 } @else {
                     "userconfig.xml, " (words::line(l, at.line))
                 }
-                ": " span lang="en" { (finding.message) ". " strong { (finding.remedy) } } " "
+                ": " span lang="en" {
+                    (finding.message)
+                    @if !finding.remedy.is_empty() { "; " strong { (finding.remedy) } }
+                } " "
                 @if let Some(found) = correction::of(&text, finding).filter(|_| in_file) {
                     button type="button" data-word=(found.word) data-from=(found.place.start)
                         data-to=(found.place.end) { (words::correct_it(l)) }
@@ -214,7 +219,8 @@ fn decision(visit: &Visit, plan: &ChangePlan, differing: &[String], discard: Mar
                 (fact(Tone::Ok, words::no_interruption(l)))
             }
             div.acts {
-                button id=(id) .(if stop || local { "danger" } else { "main" }) formaction=(action) {
+                @let class = if stop || local { "danger" } else { "main" };
+                button id=(id) class=(class) formaction=(action) {
                     (if stop { words::stop_and_apply(l, nodes) } else { words::apply_on(l, nodes) })
                 }
                 (beside)

@@ -19,6 +19,13 @@ crate::words::words! {
          enthalten."
         "Solo un administrador puede ver y cambiar los ajustes, porque pueden contener \
          contraseñas.";
+    unlock_first()
+        "Settings can hold passwords. Unlock the buttons at the top of the page to see them."
+        "Les réglages peuvent contenir des mots de passe. Déverrouillez les boutons en haut de \
+         la page pour les voir."
+        "Einstellungen können Passwörter enthalten. Entsperren Sie oben die Schaltflächen, um \
+         sie zu sehen."
+        "Los ajustes pueden contener contraseñas. Desbloquee los botones arriba para verlos.";
     last_change(by)
         "Last change in the console, by {by}:" "Dernière modification dans la console, par {by} :"
         "Letzte Änderung in der Konsole, von {by}:" "Último cambio en la consola, de {by}:";
@@ -80,6 +87,11 @@ crate::words::words! {
     nothing_changed()
         "You have changed nothing so far." "Vous n’avez encore rien modifié."
         "Sie haben bisher nichts geändert." "Todavía no ha cambiado nada.";
+    show_newer()
+        "These settings have changed. Show the new ones."
+        "Ces réglages ont changé. Afficher les nouveaux."
+        "Diese Einstellungen wurden geändert. Die neuen anzeigen."
+        "Estos ajustes han cambiado. Mostrar los nuevos.";
     setting() "Setting" "Réglage" "Einstellung" "Ajuste";
     now() "Now" "Actuel" "Jetzt" "Ahora";
     new() "New" "Nouveau" "Neu" "Nuevo";

@@ -111,11 +111,12 @@ crate::words::words! {
          otro servidor que se quedó:";
     shut_out()
         "If the old disks may be in other hands, change all passwords and the cluster’s key. \
-         This command prints the steps:"
+         This command makes a new key and names the further steps:"
         "Si les anciens disques peuvent être en d’autres mains, changez tous les mots de passe \
-         et la clé du cluster. Cette commande affiche les étapes :"
+         et la clé du cluster. Cette commande crée une clé et indique la suite :"
         "Könnten die alten Platten in fremden Händen sein, ändern Sie alle Passwörter und den \
-         Schlüssel des Clusters. Dieser Befehl nennt die Schritte:"
+         Schlüssel des Clusters. Dieser Befehl erzeugt einen neuen und nennt die weiteren \
+         Schritte:"
         "Si los discos antiguos pueden estar en otras manos, cambie todas las contraseñas y la \
-         clave del clúster. Este comando muestra los pasos:";
+         clave del clúster. Este comando crea una clave e indica los pasos siguientes:";
 }

@@ -34,6 +34,9 @@ crate::words::words! {
         "Port, dessen Clients verteilt werden" "Puerto cuyos clientes se reparten";
     weight() "Weight of the server" "Poids du serveur" "Gewicht des Servers" "Peso del servidor";
     folder() "Replicated folder" "Dossier répliqué" "Replizierter Ordner" "Carpeta replicada";
+    files_stay()
+        "Changing this does not move the files." "Le modifier ne déplace pas les fichiers."
+        "Eine Änderung verschiebt die Dateien nicht." "Cambiarla no mueve los archivos.";
     write_waits()
         "When data count as saved" "Quand les données sont tenues pour enregistrées"
         "Wann Daten als gespeichert gelten" "Cuándo se dan los datos por guardados";
