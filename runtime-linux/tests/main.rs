@@ -6,6 +6,8 @@
 mod console_alarms;
 mod console_history;
 mod console_overview;
+mod console_servers;
+mod console_settings;
 mod console_support;
 mod farm_filter;
 mod farm_nodes;

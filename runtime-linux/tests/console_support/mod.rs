@@ -2,6 +2,7 @@
 //! network, from which nothing else can be reached.
 
 mod browser;
+mod firewall;
 mod tab;
 
 use std::{

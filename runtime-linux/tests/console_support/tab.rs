@@ -135,6 +135,15 @@ impl Tab {
         ));
     }
 
+    /// The file behind a link.
+    #[track_caller]
+    pub(crate) fn download(&self, selector: &str) -> Vec<u8> {
+        self.wait_for(selector);
+        let link = element(selector);
+        let file = self.eval(&format!("fetch({link}.href).then(a => a.bytes()).then(b => [...b])"));
+        serde_json::from_value(file).expect("bytes")
+    }
+
     /// Presses `Enter` or `Tab`.
     pub(crate) fn press(&self, key: &str) {
         let (code, text) = if key == "Enter" { (13, "\r") } else { (9, "") };

@@ -1,0 +1,22 @@
+//! The firewall of a node of the laboratory.
+
+use std::process::Command;
+
+use super::ConsoleSite;
+
+impl ConsoleSite {
+    /// Drops what arrives at a node; `port` is as `tcp dport 9453`.
+    pub(crate) fn close_port(&self, node: usize, port: &str) {
+        let chain = format!("chain arriving {{ type filter hook input priority 0; {port} drop; }}");
+        self.nft(node, &format!("table inet closed {{ {chain}; }}"));
+    }
+
+    pub(crate) fn open_ports(&self, node: usize) {
+        self.nft(node, "add table inet closed; delete table inet closed");
+    }
+
+    fn nft(&self, node: usize, rules: &str) {
+        let child = self.pair.cluster.spawn(node, Command::new("nft").arg(rules));
+        assert!(child.and_then(|mut child| child.wait()).expect("nft runs").success(), "{rules}");
+    }
+}
