@@ -42,6 +42,8 @@ pub(super) struct ApplicationNeeds {
     pub(super) services: Vec<(String, ServicePart)>,
     /// Files of settings that are not replicated, and should be equal.
     pub(super) files: Vec<String>,
+    /// Counts in its folder the databases that people have made.
+    pub(super) databases: Option<fn(&Path) -> Option<usize>>,
 }
 
 /// What a service is to a module. None of them may start at boot.
@@ -105,7 +107,7 @@ pub(super) static APPLICATIONS: &[KnownApplication] = &[
         needs: |_| ApplicationNeeds {
             program: Some((NGINX.to_owned(), "-v")),
             services: vec![("nginx".to_owned(), ServicePart::InTheWay)],
-            files: Vec::new(),
+            ..ApplicationNeeds::default()
         },
         check: |checks| checks.warn(words::own_nginx_settings(checks.language)),
     },

@@ -159,7 +159,8 @@ impl SurveyRequest {
         let share = COUNTING.div_f64(self.folders.len().max(1) as f64);
         for path in self.folders {
             let facts = if_there(FolderFacts::of(machine, Path::new(&path), share), &path)?;
-            survey.folders.extend(facts.map(|facts| (path, facts)));
+            let databases = needs.databases.and_then(|count| count(Path::new(&path)));
+            survey.folders.extend(facts.map(|facts| (path, FolderFacts { databases, ..facts })));
         }
         for path in needs.files.into_iter().chain([USERS, GROUPS].map(String::from)) {
             survey.files.extend(if_there(text_of(&path), &path)?.map(|text| (path, text)));

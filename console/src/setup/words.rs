@@ -144,6 +144,14 @@ crate::words::words! {
     amount_at_least(bytes, files)
         "more than {bytes} and {files} files" "plus de {bytes} et de {files} fichiers"
         "mehr als {bytes} und {files} Dateien" "más de {bytes} y de {files} archivos";
+    own_databases(count)
+        "Databases besides those of the installation: {count}"
+        "Bases en plus de celles de l’installation : {count}"
+        "Datenbanken außer denen der Installation: {count}"
+        "Bases de datos aparte de las de la instalación: {count}";
+    oldest_file(age)
+        "Age of the oldest file: {age}" "Âge du plus ancien fichier : {age}"
+        "Alter der ältesten Datei: {age}" "Antigüedad del archivo más viejo: {age}";
     last_change() "Last change:" "Dernière modification :" "Letzte Änderung:" "Último cambio:";
     other_is_replaced()
         "What the other server has in these folders is replaced by a copy, for good."

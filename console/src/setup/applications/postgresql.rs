@@ -1,6 +1,6 @@
 //! PostgreSQL as Debian packages it: the database cluster `main` of one version.
 
-use std::fs;
+use std::{fs, path::Path};
 
 use super::{ApplicationNeeds, ServicePart};
 use crate::setup::{
@@ -44,8 +44,17 @@ pub(super) fn needs(values: &SetupValues) -> ApplicationNeeds {
     ApplicationNeeds {
         program: Some((format!("/usr/lib/postgresql/{version}/bin/postgres"), "--version")),
         services: services.map(|name| (name, ServicePart::Replaced)).into(),
+        databases: Some(databases),
         files: ["pg_hba.conf", "postgresql.conf"].map(|name| file(version, name)).into(),
     }
+}
+
+/// Each is a folder with its number; those of a fresh installation are below `FirstNormalObjectId`.
+fn databases(data: &Path) -> Option<usize> {
+    const FIRST_OWN: u32 = 16_384;
+    let folders = fs::read_dir(data.join("base")).ok()?.flatten();
+    let numbers = folders.filter_map(|folder| folder.file_name().to_str()?.parse::<u32>().ok());
+    Some(numbers.filter(|number| *number >= FIRST_OWN).count())
 }
 
 /// The module makes the server listen on every address, but a fresh one admits nobody there.

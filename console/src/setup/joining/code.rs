@@ -1,5 +1,5 @@
-//! The set-up code of a machine, and proofs of knowing it. With 80 random bits it cannot be guessed,
-//! not even from a proof, so attempts need no limit.
+//! The set-up code of a machine, and proofs of knowing it. With 80 random bits it cannot be
+//! guessed, not even from a proof, so attempts need no limit.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::hmac;

@@ -70,7 +70,8 @@ fn code_form(l: Language) -> Markup {
     html! {
         form.card method="post" action="/setup/code" {
             h1 { (words::welcome(l)) }
-            p { (words::prove(l)) " " code { "sudo havre setup" } }
+            p { (words::prove(l)) }
+            p { code { "sudo havre setup" } }
             (code_field(&words::own_code(l), "code"))
             div.acts { button.main { (setup::words::go_on(l)) } }
         }
@@ -91,13 +92,16 @@ fn servers_form(l: Language) -> Markup {
     let server = |number: usize| machine_fields(l, &words::server(l, number), &number.to_string());
     let password = |label: String, name: &str| {
         html! {
-            label { (label) input type="password" name=(name) autocomplete="new-password" required; }
+            label {
+                (label) input type="password" name=(name) autocomplete="new-password" required;
+            }
         }
     };
     html! {
         form.card method="post" action=(SERVERS) {
             h1 { (words::connect_servers(l)) }
-            p { (words::others(l, NodeDescription::own().host)) " " code { "sudo havre setup" } }
+            p { (words::others(l, NodeDescription::own().host)) }
+            p { code { "sudo havre setup" } }
             (server(2))
             details {
                 summary { (words::more_servers(l)) }

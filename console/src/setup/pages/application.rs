@@ -15,7 +15,7 @@ use crate::{
     page::{
         self,
         answer::{FormAnswer, FormResult},
-        parts::{Tone, command, icon},
+        parts::command,
     },
     setup::{
         applications::{APPLICATIONS, KnownApplication},
@@ -69,7 +69,7 @@ fn tile(site: &SetupSite, known: &KnownApplication, found: &FoundApplications) -
             strong.role { ((known.title)(l)) }
             span.help { @if is_possible { ((known.about)(l)) } @else { (words::no_pair(l)) } }
             @if let Some(servers) = found.servers(known) {
-                span.fact.small { (icon(Tone::Ok)) (words::found_on(l, servers)) }
+                strong { (words::found_on(l, servers)) }
             }
         }
     }

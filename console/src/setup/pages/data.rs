@@ -67,7 +67,7 @@ fn server(site: &SetupSite, node: &str, survey: &ServerSurvey) -> Markup {
             p.soft { (site.address_of(node)) }
             @for (path, data) in &survey.folders {
                 p { code { (path) } }
-                strong { (data.amount(l)) }
+                @for line in data.summary(l) { p { (line) } }
                 @if let Some((ms, file)) = &data.newest {
                     p.help { (words::last_change(l)) " " (moment(*ms)) ", " (file) }
                 }

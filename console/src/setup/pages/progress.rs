@@ -56,7 +56,9 @@ fn done(l: Language, module: &ModulePicture) -> Markup {
             @for address in config.map(virtual_addresses).unwrap_or_default() {
                 (fact(Tone::Warn, words::point_users(l, address)))
             }
-            @for advice in &module.verdict.advice { (fact(Tone::Warn, sentences::advice(l, advice))) }
+            @for advice in &module.verdict.advice {
+                (fact(Tone::Warn, sentences::advice(l, advice)))
+            }
             (fact(Tone::Off, html! { a href="/alarms" { (words::set_up_alarms(l)) } }))
             (fact(Tone::Off, html! { a href="/trust" { (words::trust_console(l)) } }))
             div.acts {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     choice::scan::walk,
+    service::now_ms,
     setup::{machine::SetupMachine, words},
     words::Language,
 };
@@ -24,6 +25,9 @@ pub(in crate::setup) struct FolderFacts {
     pub(in crate::setup) more: bool,
     /// The file that changed last, after its time in milliseconds since 1970.
     pub(in crate::setup) newest: Option<(u64, String)>,
+    /// A fresh installation may well have the newest file, but no old ones.
+    pub(in crate::setup) oldest_ms: Option<u64>,
+    pub(in crate::setup) databases: Option<usize>,
     pub(in crate::setup) free_bytes: u64,
     /// Numbers of user and group.
     pub(in crate::setup) owner: Option<[u32; 2]>,
@@ -43,6 +47,7 @@ impl FolderFacts {
         self.files += 1;
         self.bytes = self.bytes.saturating_add(metadata.len());
         let changed = metadata.modified().map_or(0, unix_ms);
+        self.oldest_ms = Some(self.oldest_ms.map_or(changed, |oldest| oldest.min(changed)));
         if self.newest.as_ref().is_none_or(|(newest, _)| changed > *newest) {
             self.newest = Some((changed, file.display().to_string()));
         }
@@ -52,7 +57,16 @@ impl FolderFacts {
         self.files == 0 && !self.more
     }
 
-    pub(in crate::setup) fn amount(&self, l: Language) -> String {
+    /// What tells data in use from a fresh installation, line by line.
+    pub(in crate::setup) fn summary(&self, l: Language) -> Vec<String> {
+        let age = |ms| l.span(Duration::from_millis(now_ms().saturating_sub(ms)));
+        let mut lines = vec![self.amount(l)];
+        lines.extend(self.databases.map(|count| words::own_databases(l, count)));
+        lines.extend(self.oldest_ms.map(|ms| words::oldest_file(l, age(ms))));
+        lines
+    }
+
+    fn amount(&self, l: Language) -> String {
         match self.more {
             _ if self.is_empty() => words::empty(l),
             false => words::amount(l, l.bytes(self.bytes), self.files),

@@ -146,7 +146,7 @@ fn choose_data(talk: Dialogue, site: &SetupSite, checked: &CheckedPlan) -> Resul
     for (node, survey) in &checked.surveys {
         say(format!("  {node} ({})", site.address_of(node)))?;
         for (path, data) in &survey.folders {
-            say(format!("    {path}: {}", data.amount(EN)))?;
+            say(format!("    {path}: {}", data.summary(EN).join("\n    ")))?;
             if let Some((ms, file)) = &data.newest {
                 let when = stamp(UNIX_EPOCH + Duration::from_millis(*ms));
                 say(format!("    {} {when}, {file}", words::last_change(EN)))?;
@@ -171,8 +171,11 @@ async fn follow(site: &SetupSite, module: &PlannedModule) -> Result<()> {
             let mut addresses = virtual_addresses(&module.config).into_iter();
             return addresses.try_for_each(|address| say(words::point_users(EN, address)));
         }
-        if its.verdict.responsible == Responsible::Havre {
-            moving = Instant::now();
+        match its.verdict.responsible {
+            // A package may be made for one server alone.
+            Responsible::Nobody => return say(&its.sentences.cause),
+            Responsible::Havre => moving = Instant::now(),
+            Responsible::Technician | Responsible::DataOwner => {}
         }
         if its.sentences.cause != told {
             told.clone_from(&its.sentences.cause);
