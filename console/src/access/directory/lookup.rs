@@ -32,8 +32,9 @@ pub(super) async fn role_of(
     password: &str,
 ) -> Result<AccountRole, AccessError> {
     let tls = settings.checked().await?;
-    // The name goes into the command log, whose columns are parted by bars.
-    let is_odd = name.len() > NAME_BYTES_MAX || name.contains(|c: char| c.is_control() || c == '|');
+    // In the command log, bars part the columns and a comma parts name and address.
+    let is_odd =
+        name.len() > NAME_BYTES_MAX || name.contains(|c: char| c.is_control() || "|,".contains(c));
     // Servers take an empty password for a visit without a name, and agree (RFC 4513, 5.1.2).
     if password.is_empty() || password.contains('\0') || name.is_empty() || is_odd {
         return Err(AccessError::WrongPassword);

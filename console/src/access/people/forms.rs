@@ -71,7 +71,10 @@ fn password_fields(l: Language) -> Markup {
     let first = words::new_password(l, accounts::PASSWORD_CHARS_MIN);
     html! {
         @for (name, label) in [("password", first), ("again", words::again(l))] {
-            label { (label) input name=(name) type="password" autocomplete="new-password" required; }
+            label {
+                (label)
+                input name=(name) type="password" autocomplete="new-password" required;
+            }
         }
     }
 }
