@@ -3,7 +3,9 @@
 //!
 //! `cargo test -p havre-linux --test main pair_data::` runs those of one file.
 
+mod console_access;
 mod console_alarms;
+mod console_directory;
 mod console_history;
 mod console_overview;
 mod console_servers;
