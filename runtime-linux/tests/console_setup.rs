@@ -1,0 +1,250 @@
+//! From fresh machines to protected applications, by browser and by terminal. All machines have one
+//! host name. Needs root, systemd, PostgreSQL and nginx.
+
+use std::{fs, path::Path, time::Instant};
+
+use havre_core::status::State;
+use havre_linux::{demo::postgresql::PostgreSql, lab::has_program};
+
+use crate::{
+    console_support::{self, Browser, Tab},
+    site::{OperatedCluster, until},
+    site_support::virtual_address,
+    support::is_root,
+    turn,
+};
+
+const WRONG_CODE: &str = "AAAA-BBBB-CCCC-DDDD";
+const SUBMIT: &str = "#content button.main";
+const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=lab.target\n";
+
+/// PostgreSQL runs on two machines as Debian leaves it; only the second has been used.
+fn with_postgresql() -> Option<OperatedCluster> {
+    let server = PostgreSql::installed().filter(|_| console_support::is_possible())?;
+    let version = server.bin().parent()?.file_name()?.display();
+    let unit =
+        |name| (name, fs::read_to_string(format!("/lib/systemd/system/{name}")).expect(name));
+    let own = ["/etc/postgresql", "/var/lib/postgresql", "/var/log/postgresql", "/srv"];
+    let units = ["postgresql.service", "postgresql@.service"].map(unit);
+    let site = OperatedCluster::fresh(&own, &units)?;
+    for node in 0..2 {
+        site.shell(node, &format!("cd / && pg_createcluster {version} main -- --no-sync"));
+        site.shell(node, "systemctl enable postgresql && systemctl start postgresql");
+    }
+    let fill = "CREATE TABLE t AS SELECT 'of the second'; ALTER USER postgres PASSWORD 'secret'";
+    site.shell(
+        1,
+        &format!("cd / && runuser -u postgres -- psql -c \"{fill}\" -c 'CREATE DATABASE d'"),
+    );
+    let rule = "local all \"<b>anna</b>\" peer";
+    site.shell(1, &format!("echo '{rule}' >>/etc/postgresql/{version}/main/pg_hba.conf"));
+    Some(site)
+}
+
+#[track_caller]
+fn submit(page: &Tab, fields: &[(&str, &str)], answer: &str) {
+    fields.iter().for_each(|(name, text)| page.fill(&format!("[name='{name}']"), text));
+    page.click(SUBMIT);
+    page.wait_for_text(answer);
+}
+
+/// Presses the button of a repair, and waits until it is no longer offered.
+#[track_caller]
+fn repair(page: &Tab, label: &str) {
+    let button = format!("all('[name=offer]').find(it => it.textContent.includes('{label}'))");
+    page.click(&format!("text={label}"));
+    page.wait_until(&format!("!!one('#next') && !{button}"));
+}
+
+/// Promises 20, 21.
+#[test]
+fn two_fresh_servers_become_a_protected_postgresql_by_browser_alone() {
+    let _turn = turn::take();
+    let Some(mut site) = with_postgresql() else { return eprintln!("skipped: needs PostgreSQL") };
+    let browser = Browser::start(&mut site.cluster);
+    let begun = Instant::now();
+    let page = browser.window(&site.printed(0).0);
+    connects(&site, &page);
+    let [first, second] = [0, 1].map(|node| site.node_name(node).expect("it has joined"));
+    page.wait_for_text(&format!("Found on {first}, {second}"));
+    page.inspect("5-setup-application");
+    page.click("[value=postgresql]");
+    answers_and_repairs(&site, &page, &second);
+
+    page.click("#next");
+    page.wait_for("[name=typed]");
+    assert_eq!(page.eval("all('[name=keep]:checked').length"), 0);
+    page.wait_for_text("those of the installation: 1");
+    page.inspect("5-setup-data");
+    page.click(&format!("[name=keep][value='{second}']"));
+    submit(&page, &[("typed", &first)], "and type its name");
+    assert!(site.cluster.status(0, "postgresql").is_none());
+    submit(&page, &[("typed", &second)], "postgresql is ");
+    page.inspect("5-setup-progress");
+    page.wait_for_text("Now try it");
+    eprintln!("from two fresh servers to a protected PostgreSQL: {:.1?}", begun.elapsed());
+    page.inspect("5-setup-protected");
+    assert_eq!(site.whole("postgresql"), 1);
+    assert_eq!(site.cluster.snapshot(0).expect("it answers").node.witness, Some(true));
+    site.says(1, "cmdlog", &["systemctl disable postgresql | anna", "prim -m postgresql | anna"]);
+
+    page.click("a[href$='/actions/move']");
+    page.click("form[action*='/actions/move'] button");
+    site.reaches(0, "postgresql", &[State::Prim]);
+    let read = format!("psql postgres://postgres:secret@{} -c 'TABLE t'", virtual_address(0));
+    assert!(site.shell(2, &read).contains("of the second"));
+    takes_a_package(&site, &page);
+}
+
+fn connects(site: &OperatedCluster, page: &Tab) {
+    let [own, second, witness] = [0, 1, 2].map(|node| site.printed(node));
+    submit(page, &[("code", &second.1)], "not the code of this server");
+    assert_eq!(page.eval("post('/setup/servers', new URLSearchParams()).then(a => a.status)"), 403);
+    page.inspect("5-setup-code");
+    submit(page, &[("code", &own.1.to_lowercase().replace('-', " "))], "Connect the servers");
+    page.go(&own.0);
+    let fields = [
+        ("address-2", second.0.as_str()),
+        ("code-2", &second.1),
+        ("address-witness", &witness.0),
+        ("code-witness", WRONG_CODE),
+        ("name", "anna"),
+        ("password", "a long password"),
+        ("again", "a long password"),
+    ];
+    submit(page, &fields, "No machine has joined. That is not the code of");
+    assert_eq!([0, 1, 2].map(|node| site.printed(node).1), [own.1, second.1, witness.1.clone()]);
+    page.inspect("5-setup-servers");
+    submit(page, &[("code-witness", &witness.1)], "What do you want to protect?");
+}
+
+fn answers_and_repairs(site: &OperatedCluster, page: &Tab, second: &str) {
+    const ADDRESS: &str = "value-VIRTUAL_IP";
+    submit(page, &[(ADDRESS, "\"/><b>$(id)")], "“\"/><b>$(id)” cannot be used");
+    page.inspect("5-setup-settings");
+    let taken = site.cluster.lab().machine(2).v4(0).to_string();
+    submit(page, &[(ADDRESS, &taken)], &format!("A machine has {taken} already"));
+    page.click("a[href^='/setup/settings']");
+    submit(page, &[(ADDRESS, &virtual_address(0).to_string())], "is free");
+    page.go(page.eval("location.href").as_str().expect("an address"));
+    page.wait_for_text("<b>anna</b>");
+    page.wait_until("one('#next').disabled");
+    page.inspect("5-setup-check");
+    for label in ["Leave that to Havre", &format!("the file of {second}"), "Admit the local"] {
+        repair(page, label);
+    }
+    site.shell(1, "! systemctl is-enabled postgresql && pg_isready");
+    site.shell(0, "cd /etc/postgresql/*/main && grep anna pg_hba.conf && ls *.before-havre-*");
+}
+
+fn takes_a_package(site: &OperatedCluster, page: &Tab) {
+    page.go(&console_support::url(&site.cluster, 0, "/setup"));
+    let package = fs::read(site.package("mirror", &[])).expect("a package");
+    for (bytes, answer) in [(&package[..99], ".answer .bad"), (&package, "[name=value-SERVICES]")] {
+        page.wait_for("[type=file]");
+        page.eval(&format!(
+            "{{ const chosen = new DataTransfer(); \
+             chosen.items.add(new File([new Uint8Array({bytes:?})], 'own.safe')); \
+             one('[type=file]').files = chosen.files; 0 }}"
+        ));
+        page.click("[data-upload] button");
+        page.wait_for(answer);
+    }
+    let fields = [
+        ("value-SERVICES", "own"),
+        ("value-VIRTUAL_IP", &virtual_address(1).to_string()),
+        ("value-DIRECTORY", "/srv/a & b"),
+        ("name", "postgresql"),
+    ];
+    submit(page, &fields, "has an application “postgresql” already");
+    submit(page, &[("name", "own")], "There is no folder /srv/a & b");
+}
+
+/// Promise 21.
+#[test]
+fn a_terminal_leads_through_the_same_steps_and_a_failed_one_can_be_repeated() {
+    let _turn = turn::take();
+    if !is_root() || !has_program("nginx") {
+        return;
+    }
+    let nginx = "[Service]\nExecStart=/usr/sbin/nginx -g 'daemon off;'\n";
+    let units = [("app.service", SLEEPER), ("web.service", SLEEPER), ("nginx.service", nginx)];
+    let units = units.map(|(name, text)| (name, text.to_owned()));
+    let Some(site) = OperatedCluster::fresh(&["/srv", "/var/log/nginx"], &units) else { return };
+    site.shell(0, "systemctl enable --now app && systemctl start nginx");
+    site.shell(0, "cd /srv && mkdir a b www && echo kept | tee b/file www/index.html");
+    let [own, second, witness] = [0, 1, 2].map(|node| site.printed(node));
+    let refused = |line: String, why: &str| assert!(site.refused(0, &line).contains(why), "{why}");
+    refused(format!("setup --server {}={WRONG_CODE}", second.0), "not the code of");
+    refused(format!("setup --server {}={}", own.0, own.1), "this server itself");
+
+    // The witness cannot store its bundle, when the second server has stored its own already.
+    let obstacle = site.cluster.state_dir(2).join("setup/joining/offer");
+    fs::create_dir(&obstacle).expect("a directory");
+    let servers = [second.0.as_str(), &second.1, &witness.0, &witness.1, ""];
+    assert!(site.typing(&servers).text.contains("No machine has joined. This step failed on"));
+    assert_eq!([0, 1].map(|node| site.node_name(node)), [None, None]);
+    fs::remove_dir(obstacle).expect("an empty directory");
+    assert!(site.typing(&[&servers[..], &[""]].concat()).ok);
+
+    let [full, empty] = [0, 1].map(|node| site.node_name(node).expect("it has joined"));
+    let [one, two, three] = [0, 1, 2].map(virtual_address);
+    let answers = ["service", &one.to_string(), "app", "/etc", "/srv/a, /srv/b", ""];
+    let said = site.typing(&[&answers[..], &["y", "y", "y", &empty, &full]].concat());
+    for part in ["“/etc” cannot be used", "would be deleted", "service is protected"] {
+        assert!(said.ok && said.text.contains(part), "{part}");
+    }
+    site.shell(1, "grep kept /srv/b/file");
+
+    let web = format!("setup --application nginx --set VIRTUAL_IP={two} --set SITE=/srv/www");
+    refused(format!("{web} --keep {full}"), "Correct this first");
+    refused(format!("{web} --repair"), "--keep");
+    site.does(1, &format!("{web} --keep {full}"));
+    assert_eq!(site.fetch((two, 80).into(), "/").expect("it is served"), "kept\n");
+    refused(format!("{web} --keep {empty}"), "already");
+    site.does(0, &format!("setup --application farm --set VIRTUAL_IP={three} --set SERVICES=web"));
+    site.shell(1, "systemctl is-active web");
+}
+
+#[test]
+fn three_servers_join_for_a_farm_and_each_knows_the_first_admin() {
+    let _turn = turn::take();
+    let Some(site) = is_root().then(|| OperatedCluster::fresh(&[], &[])).flatten() else { return };
+    let [_, b, c] = [0, 1, 2].map(|node| site.printed(node)).map(|(at, code)| at + "=" + &code);
+    assert!(site.refused(0, &format!("setup --server {b} --witness {b}")).contains("twice"));
+    site.does(0, &format!("setup --server {b} --server {c} --admin anna"));
+    site.says(2, "console list", &["anna"]);
+    let mirror = format!("setup --application nginx --set VIRTUAL_IP={}", virtual_address(0));
+    assert!(site.refused(0, &mirror).contains("exactly two servers"));
+}
+
+#[test]
+fn waiting_daemons_notice_bundle_files_and_a_confirmation_that_was_lost() {
+    let _turn = turn::take();
+    let Some(mut site) = is_root().then(|| OperatedCluster::fresh(&[], &[])).flatten() else {
+        return;
+    };
+    let codes = [0, 1, 2].map(|node| site.printed(node).1);
+    site.stop(1);
+    assert!(site.refused(1, "setup").contains("systemctl enable --now havre"));
+    assert!(site.refused(1, "daemon --console-port off").contains("belongs to no cluster yet"));
+    site.cluster.start(1).expect("the daemon starts");
+    assert_ne!(site.printed(1).1, codes[1]);
+
+    let [a, b, c] = [0, 1, 2].map(|node| site.cluster.lab().machine(node).v4(0));
+    let lan = format!("<lan name='n'><node name='a' addr='{a}'/><node name='b' addr='{b}'/></lan>");
+    let xml = format!("<cluster><lans>{lan}</lans><witness addr='{c}'/></cluster>");
+    fs::write(site.path("cluster.xml"), xml).expect("writes");
+    let dir = site.directory.path().display().to_string();
+    site.does(0, &format!("cluster init --config {dir}/cluster.xml --node a --out {dir}"));
+    site.does(1, &format!("cluster join {dir}/havre-b.bundle"));
+    (0..2).for_each(|node| site.answers(node));
+    let offer = site.cluster.state_dir(2).join("setup/joining/offer");
+    fs::copy(Path::new(&dir).join("havre-witness.bundle"), offer).expect("copies");
+    for starts in [1, 2] {
+        let is_witness = || site.trace(2).matches("witness starts").count() == starts;
+        until(|| is_witness().then_some(()), || site.trace(2));
+        site.stop(2);
+        site.cluster.start(2).expect("the daemon starts");
+    }
+}
