@@ -115,7 +115,11 @@ fn connects(site: &OperatedCluster, page: &Tab) {
     submit(page, &fields, "No machine has joined. That is not the code of");
     assert_eq!([0, 1, 2].map(|node| site.printed(node).1), [own.1, second.1, witness.1.clone()]);
     page.inspect("5-setup-servers");
+    // With another certificate, the exception that a person has made would end here.
+    let certificate = "openssl s_client 127.0.0.1:9452 2>&1 | openssl x509 -noout -fingerprint";
+    let before = site.shell(0, certificate);
     submit(page, &[("code-witness", &witness.1)], "What do you want to protect?");
+    assert_eq!(site.shell(0, certificate), before);
 }
 
 fn answers_and_repairs(site: &OperatedCluster, page: &Tab, second: &str) {

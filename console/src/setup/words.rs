@@ -159,10 +159,10 @@ crate::words::words! {
         "Was der andere Server in diesen Ordnern hat, wird endgültig durch eine Kopie ersetzt."
         "Lo que el otro servidor tiene en estas carpetas se sustituye para siempre por una copia.";
     is_restarted()
-        "The application is stopped now, and started again by Havre."
-        "L’application va être arrêtée, puis relancée par Havre."
-        "Die Anwendung wird jetzt beendet und von Havre wieder gestartet."
-        "La aplicación se detiene ahora y Havre la vuelve a iniciar.";
+        "Your users will be interrupted: Havre stops the application and starts it again."
+        "Vos utilisateurs seront interrompus : Havre arrête l’application, puis la relance."
+        "Ihre Benutzer werden unterbrochen: Havre beendet die Anwendung und startet sie neu."
+        "Sus usuarios notarán un corte: Havre detiene la aplicación y la vuelve a iniciar.";
     nothing_copied()
         "No files are copied: keep them equal on all servers yourself"
         "Aucun fichier n’est copié : gardez-les vous-même identiques partout"

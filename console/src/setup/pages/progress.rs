@@ -1,7 +1,10 @@
 //! Step 6: the verdict until it is "protected", and what to do then.
 
 use axum::extract::Path;
-use havre_core::{config::module::ServiceMode, verdict::Protection};
+use havre_core::{
+    config::module::ServiceMode,
+    verdict::{Protection, Responsible},
+};
 use maud::{Markup, html};
 
 use super::SetupStep;
@@ -34,9 +37,10 @@ fn under_way(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> M
     html! {
         (banner(Tone::Warn, &words::not_yet(l, name), &said.cause))
         section.card {
-            @if let Some(copy) = copy {
-                progress aria-label=(words::step_data(l)) value=(copy.bytes_done)
-                    max=(copy.bytes_total.max(1)) {}
+            h2 { (said.headline) }
+            @if module.verdict.responsible == Responsible::Havre {
+                progress aria-label=(words::step_data(l)) value=[copy.map(|it| it.bytes_done)]
+                    max=[copy.map(|it| it.bytes_total.max(1))] {}
                 p { (words::goes_on_alone(l)) }
             }
             @if !said.remedy.is_empty() { p { (said.remedy) } }
