@@ -127,7 +127,9 @@ fn next_steps(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -
             @match &module.verdict.cause {
                 _ if must_choose => {}
                 VerdictCause::AllStopped => (offer(ActionKind::StartAll, "").explained()),
-                VerdictCause::WitnessSilent { .. } => (link("/servers#back", words::get_witness(l))),
+                VerdictCause::WitnessSilent { .. } => {
+                    (link("/servers#back", words::get_witness(l)))
+                }
                 VerdictCause::Contradiction { .. }
                 | VerdictCause::NotHeard { .. }
                 | VerdictCause::TwoPrimaries => (link("/servers", words::who_hears(l))),

@@ -54,8 +54,8 @@
 //!
 //! # Where is it added?
 //!
-//! - **A kind of checker:** a file in `config/checker/`, with its attributes; its `mod` line and the
-//!   last row of the table in `config/checker.rs`. If it asks the machine something new:
+//! - **A kind of checker:** a file in `config/checker/`, with its attributes; its `mod` line and
+//!   the last row of the table in `config/checker.rs`. If it asks the machine something new:
 //!   `probe.rs`, and the answer in `runtime-linux/src/probe.rs`.
 //! - **An attribute of `userconfig.xml`:** its row in `config/schema/module.rs`, its field in
 //!   `config/module.rs`, its reader in `config/module/ELEMENT.rs`. If it may change while the

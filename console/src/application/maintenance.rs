@@ -1,5 +1,5 @@
-//! Maintenance: checks, or the automatic takeover, are switched off until a time, so that nobody can
-//! forget them. The end is durable before anything is switched, and every node keeps it.
+//! Maintenance: checks, or the automatic takeover, are switched off until a time, so that nobody
+//! can forget them. The end is durable before anything is switched, and every node keeps it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -64,6 +64,7 @@ fn switched_off(status: &ModuleStatus) -> BTreeSet<MaintenanceSwitch> {
 
 pub(super) fn section(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
     let (l, name, may) = (visit.language, &module.name, visit.may(AccountRole::Control));
+    let path = format!("/modules/{name}/maintenance");
     let is_paused = |node: &&String| {
         picture.status(node, name).is_some_and(|status| !switched_off(status).is_empty())
     };
@@ -79,15 +80,18 @@ pub(super) fn section(visit: &Visit, picture: &ClusterPicture, module: &ModulePi
             div #paused .stacked data-region {
                 @for node in &paused { (fact(Tone::Warn, until(node))) }
                 @if may && !paused.is_empty() {
-                    form #resume .acts method="post" action={ "/modules/" (name) "/maintenance/end" } {
+                    form #resume .acts method="post" action={ (path) "/end" } {
                         button.main { (words::end_maintenance(l)) }
                     }
                 }
             }
             @if may {
-                form.stacked method="post" action={ "/modules/" (name) "/maintenance" } {
+                form.stacked method="post" action=(path) {
                     @if card::is_mirror(picture, module) {
-                        label.choice { input type="checkbox" name="failover"; (words::no_takeover(l)) }
+                        label.choice {
+                            input type="checkbox" name="failover";
+                            (words::no_takeover(l))
+                        }
                     }
                     div.acts {
                         select name="seconds" aria-label=(words::duration(l)) {

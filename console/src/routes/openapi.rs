@@ -63,7 +63,9 @@ impl Operation {
     }
 
     fn parameters(&self, types: &mut SchemaGenerator) -> Vec<Value> {
-        let parameter = |name: &str, place: &str, required: bool, schema: &Value| json!({ "name": name, "in": place, "required": required, "schema": schema });
+        fn parameter(name: &str, place: &str, required: bool, schema: &Value) -> Value {
+            json!({ "name": name, "in": place, "required": required, "schema": schema })
+        }
         let names = self.path.split(['{', '}']).skip(1).step_by(2);
         let text = json!({ "type": "string" });
         let mut all: Vec<Value> = names.map(|name| parameter(name, "path", true, &text)).collect();
