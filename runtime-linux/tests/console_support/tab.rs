@@ -209,6 +209,7 @@ impl Tab {
 
     fn picture(&self, name: &str) {
         let Some(folder) = std::env::var_os("HAVRE_PICTURES") else { return };
+        self.eval("scrollTo(0, 0)");
         let taken = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
         let png = BASE64_STANDARD.decode(taken["data"].as_str().expect("a picture")).expect("PNG");
         fs::create_dir_all(&folder).expect("a folder for pictures");
