@@ -27,7 +27,8 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
     let cluster = console.membership.config();
     let admin_port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);
     let service = |on: &str, unit: &str| {
-        let lines = [format!("systemctl start {unit}"), format!("journalctl -u {unit} -n 50")];
+        // A witness that joined by a code has run as `havre`.
+        let lines = [format!("systemctl start {unit}"), "journalctl -u 'havre*' -n 50".to_owned()];
         step(words::start_service(l), on, lines)
     };
     let guide = |finding, title: String, steps: Markup| {
