@@ -164,13 +164,13 @@ fn progress(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Ma
     let known = statuses(picture, module).filter_map(|status| status.resync);
     let known = known.max_by_key(|copy| copy.bytes_total).filter(|copy| copy.bytes_total > 0);
     let Some(copy) = known else { return Markup::default() };
-    let [done, total, sent] =
-        [copy.bytes_done, copy.bytes_total, copy.bytes_copied].map(|count| l.bytes(count));
+    // The total counts comparing and copying: as bytes it would exceed the size of the data.
+    let percent = (copy.bytes_done.saturating_mul(100) / copy.bytes_total).min(100);
     html! {
         label.help {
             progress value=(copy.bytes_done) max=(copy.bytes_total) {}
-            (words::compared(l, done, total, sent))
-            @if let Some(speed) = copy.bytes_done.checked_div(copy.elapsed.as_secs()) {
+            (words::compared(l, percent, l.bytes(copy.bytes_copied)))
+            @if let Some(speed) = copy.bytes_copied.checked_div(copy.elapsed.as_secs()) {
                 " · " (l.bytes(speed)) "/s"
             }
         }

@@ -95,9 +95,9 @@ crate::words::words! {
         "jede Änderung wird sofort kopiert" "cada cambio se copia al instante";
     hear_each_other()
         "they hear each other" "ils s’entendent" "sie hören einander" "se oyen entre sí";
-    compared(done, total, sent)
-        "{done} of {total} compared, {sent} differed and were sent"
-        "{done} sur {total} comparés, {sent} différaient et ont été envoyés"
-        "{done} von {total} verglichen, {sent} wichen ab und wurden gesendet"
-        "{done} de {total} comparados, {sent} diferían y se han enviado";
+    compared(percent, sent)
+        "About {percent} % compared; {sent} differed and were sent"
+        "Environ {percent} % comparés ; {sent} différaient et ont été envoyés"
+        "Etwa {percent} % verglichen; {sent} wichen ab und wurden gesendet"
+        "Cerca del {percent} % comparado; {sent} diferían y se han enviado";
 }
