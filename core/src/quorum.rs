@@ -118,6 +118,11 @@ impl Quorum {
         self.lease.epoch()
     }
 
+    /// Whether this node runs, and the witness may not know yet who is in sync.
+    pub fn witness_is_behind(&self) -> bool {
+        self.held() && self.asks_witness() && !self.lease.is_on_record()
+    }
+
     pub fn asks_witness(&self) -> bool {
         self.config.kind == PolicyKind::Lease
     }

@@ -174,6 +174,7 @@ fn finding(l: Language, picture: &ClusterPicture, verdict: &Verdict) -> (String,
         Cause::WitnessSilent { nodes } => {
             (w::witness_silent(l, nodes.join(", ")), w::repair_witness(l))
         }
+        Cause::WitnessBehind { node } => (w::witness_behind(l, node), w::await_witness(l)),
         Cause::Drained { node } => (w::drained(l, node), w::undrain(l, node)),
         Cause::SingleServer => (w::single_server(l), String::new()),
     }

@@ -124,6 +124,9 @@ impl MirrorModule {
         let mut status = self.mirror.status(now);
         status.right_until = self.quorum.right_until();
         status.epoch = self.quorum.epoch();
+        if let Some(safeguards) = &mut status.safeguards {
+            safeguards.witness_behind = self.quorum.witness_is_behind();
+        }
         for peer in &mut status.peers {
             let link =
                 |(id, name): &(LinkId, String)| (*id, name.clone(), self.membership.link_up(*id));

@@ -188,6 +188,11 @@ impl Lease {
         self.next_record = Instant::ZERO;
     }
 
+    /// Whether the witness has confirmed what its record is to say.
+    pub fn is_on_record(&self) -> bool {
+        self.epoch.is_some() && self.wanted == self.written
+    }
+
     /// Gives up everything. Returns what to tell the witness, if its lease still runs.
     pub fn release(&mut self, now: Instant) -> Option<WitnessVerb> {
         let told = self.epoch.filter(|_| self.witness_until > now);

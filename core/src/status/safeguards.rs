@@ -20,6 +20,8 @@ pub enum Arbiter {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MirrorSafeguards {
     pub arbiter: Arbiter,
+    /// The witness has not confirmed to this primary who is in sync, and may refuse a takeover.
+    pub witness_behind: bool,
     /// Whether files are replicated.
     pub replicated: bool,
     /// Whether this node takes over by itself, by configuration and maintenance switch.

@@ -92,6 +92,10 @@ pub enum VerdictCause {
     WitnessSilent {
         nodes: Vec<String>,
     },
+    /// The witness has not yet recorded that the secondary holds everything.
+    WitnessBehind {
+        node: String,
+    },
     /// A member of a farm takes no new clients.
     Drained {
         node: String,
@@ -122,6 +126,7 @@ impl VerdictCause {
             }
             Self::Changing { .. }
             | Self::Resynchronising { .. }
+            | Self::WitnessBehind { .. }
             | Self::CheckFails { .. }
             | Self::Waits { reason: WaitReason::BootHold, .. } => Responsible::Havre,
             Self::TwoPrimaries | Self::FirstStart | Self::Diverged => Responsible::DataOwner,

@@ -43,7 +43,14 @@ fn runs_twice(pair: [&Member<'_>; 2]) -> bool {
         // The node that answers hears its rival.
         _ => true,
     };
-    overlap && pair.iter().all(|m| m.shown.is_some_and(|(state, _)| has_application(state)))
+    // A node shows ALONE before it has tried the address, and gives up if its rival holds that.
+    let runs = |member: &&Member<'_>| {
+        let has_address = member.status().is_some_and(|own| own.address_held);
+        member.shown.is_some_and(|(state, phase)| {
+            has_application(state) && (phase == Phase::Ready || has_address)
+        })
+    };
+    overlap && pair.iter().all(runs)
 }
 
 /// One node has long believed in a synchronised pair, and the other has not.
@@ -57,9 +64,7 @@ fn contradiction(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
     let settled = reports.iter().all(|report| report.module.phase != Phase::Transient);
     let fits = match reports.map(|report| report.module.state) {
         [State::Prim, other] | [other, State::Prim] => other == State::Second,
-        // A primary stays ALONE until the witness knows of its secondary.
-        [State::Second, other] | [other, State::Second] => other == State::Alone,
-        _ => true,
+        states => !states.contains(&State::Second),
     };
     let state =
         |of: Report<'_>| (of.statement.status.name.clone(), of.module.state, of.module.phase);
@@ -96,6 +101,10 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     }
     if !in_sync(primary, other) && !trusted {
         return Some(VerdictCause::Resynchronising { node, time_left: None });
+    }
+    // A primary shows PRIM as soon as it has told the witness, and that datagram may be lost.
+    if primary.safeguards().is_some_and(|own| own.witness_behind) {
+        return Some(VerdictCause::WitnessBehind { node });
     }
     let own_word = other.safeguards().map(|own| own.failover);
     let heard = || primary.safeguards()?.peer_failover;

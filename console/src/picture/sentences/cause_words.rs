@@ -211,6 +211,16 @@ words! {
          UDP-Port offen ist."
         "Compruebe que la máquina testigo esté encendida, que ejecute «havre witness» y que su \
          puerto UDP esté abierto.";
+    witness_behind(node)
+        "{node} has all data, but the witness has not recorded that yet."
+        "{node} a toutes les données, mais le témoin ne l’a pas encore enregistré."
+        "{node} hat alle Daten, aber der Zeuge hat das noch nicht vermerkt."
+        "{node} tiene todos los datos, pero el testigo aún no lo ha registrado.";
+    await_witness()
+        "Wait a moment. If this lasts, check disk and network of the witness."
+        "Patientez un instant. Si cela dure, vérifiez le disque et le réseau du témoin."
+        "Warten Sie einen Moment. Dauert es an, prüfen Sie Platte und Netz des Zeugen."
+        "Espere un momento. Si persiste, revise el disco y la red del testigo.";
     drained(node)
         "{node} takes no new clients."
         "{node} ne prend pas de nouveaux clients."

@@ -173,6 +173,8 @@ impl Mirror {
                 PolicyKind::Ping => Arbiter::PingedHost,
                 PolicyKind::Lease => Arbiter::Witness,
             },
+            // Added from what the quorum knows.
+            witness_behind: false,
             replicated: self.settings.shape.replicated,
             failover: self.settings.failover,
             peer_failover: self.beat().map(|beat| beat.failover),
