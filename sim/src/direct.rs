@@ -40,6 +40,7 @@ mod node;
 mod os;
 mod queue;
 mod store;
+mod trial;
 mod witness;
 
 use client::SimulatedClient;
@@ -80,13 +81,19 @@ struct DirectEngine<'p> {
     checkers: Vec<CheckerSettings>,
     /// Present if the daemons run in the turmoil engine.
     hosting: Option<hosted::HostedState>,
+    /// Present if verdicts are put to the test.
+    trials: Option<trial::VerdictTrials>,
 }
 
 /// Performs `plan`; `seed` decides delays, losses and every other random draw.
 pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
     let mut direct = DirectEngine::new(plan, seed, options);
+    direct.trials = trial::VerdictTrials::of(plan);
     direct.begin();
-    while !direct.ended && direct.step() {}
+    while !direct.ended && direct.step() {
+        direct.try_verdict();
+    }
+    direct.try_last_verdict();
     direct.finish()
 }
 
@@ -120,6 +127,7 @@ impl<'p> DirectEngine<'p> {
             ended: false,
             checkers: checks::checkers(setup),
             hosting: None,
+            trials: None,
         }
     }
 
@@ -309,6 +317,9 @@ impl<'p> DirectEngine<'p> {
         let violated = !oracle.violations().is_empty();
         self.oracle = Some(oracle);
         self.triggered(&fact);
+        if let Some(trials) = &mut self.trials {
+            trials.observe(self.now, &fact);
+        }
         if self.options.record {
             self.timeline.push((self.now, fact));
         }

@@ -45,12 +45,14 @@ pub enum Property {
     LoopsBounded,
     /// A module waits while a wait rule says so, and a shared target makes no healthy one wait.
     RulesKept,
+    /// After "protected", any one machine may die: the service goes on, and nothing is lost.
+    VerdictHolds,
     /// The code under test did not panic.
     NoPanic,
 }
 
 impl Property {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::OnePrimary,
         Self::OneAddress,
         Self::AckedSurvive,
@@ -69,6 +71,7 @@ impl Property {
         Self::Expected,
         Self::LoopsBounded,
         Self::RulesKept,
+        Self::VerdictHolds,
         Self::NoPanic,
     ];
 
@@ -93,6 +96,7 @@ impl Property {
             Self::Expected => "expected",
             Self::LoopsBounded => "loops-bounded",
             Self::RulesKept => "rules-kept",
+            Self::VerdictHolds => "verdict-holds",
             Self::NoPanic => "no-panic",
         }
     }

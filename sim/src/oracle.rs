@@ -90,6 +90,11 @@ impl Oracle {
         }
     }
 
+    /// An oracle that goes on with this ledger, and judges nothing.
+    pub(crate) fn bookkeeper(&self) -> Self {
+        Self { ledger: self.ledger.clone(), ..Self::new(&self.setup, &[]) }
+    }
+
     /// What was written and acknowledged so far.
     pub const fn ledger(&self) -> &WriteLedger {
         &self.ledger

@@ -52,6 +52,7 @@ pub use vocabulary::*;
 /// First block of the mark log.
 pub const MARK_LOG: u64 = 1 << 32;
 
+#[derive(Clone)]
 enum VolumeSide {
     Idle,
     Source(Box<SimulatedSource>),
@@ -105,6 +106,7 @@ struct RunningRequest {
     request: VolumeRequest,
 }
 
+#[derive(Clone)]
 pub struct SimVolume {
     config: VolumeConfig,
     rng: Rng,

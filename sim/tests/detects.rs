@@ -22,7 +22,7 @@ const SEEDS: u64 = 600;
 
 /// A seed for each bug: a short run in which it shows. To be looked for anew, as above, when plans
 /// or machines change.
-const KNOWN: [(Mutant, u64); 30] = [
+const KNOWN: [(Mutant, u64); 31] = [
     (Mutant::LeaseOutlivesPromise, 1_003),
     (Mutant::NoBootHold, 1_173),
     (Mutant::WitnessGrantsBeforeDurable, 1_454),
@@ -47,6 +47,7 @@ const KNOWN: [(Mutant, u64); 30] = [
     (Mutant::CaughtUpTooEarly, 1_002),
     (Mutant::PromoteWithoutDrain, 1_018),
     (Mutant::TargetMarksIgnored, 1_010),
+    (Mutant::VerdictTrustsHalfCopy, 1_001),
     (Mutant::FarmTakesBeforeRelease, 1_000),
     (Mutant::FarmForgetsHolders, 1_000),
     (Mutant::FarmNeverExpires, 1_000),
@@ -55,12 +56,13 @@ const KNOWN: [(Mutant, u64); 30] = [
     (Mutant::FarmForgetsReturned, 1_000),
 ];
 
-/// Bugs of the checks, and the scenario that shows each: random plans have no checkers.
-const BY_SCENARIO: [(Mutant, &str); 4] = [
-    (Mutant::LoopForever, "t-chk-01a-process-restart"),
-    (Mutant::CountNotAwaited, "count-is-awaited"),
-    (Mutant::WakesTooEarly, "held-until-reported"),
-    (Mutant::SharedIgnored, "t-chk-03b-shared-target"),
+/// Bugs that need checkers or one lasting fault, unlike random plans, and a scenario for each.
+const BY_SCENARIO: [(Mutant, &str); 5] = [
+    (Mutant::LoopForever, "checkers/t-chk-01a-process-restart"),
+    (Mutant::CountNotAwaited, "checkers/count-is-awaited"),
+    (Mutant::WakesTooEarly, "checkers/held-until-reported"),
+    (Mutant::SharedIgnored, "checkers/t-chk-03b-shared-target"),
+    (Mutant::VerdictIgnoresWitness, "quorum/verdict-without-witness"),
 ];
 
 /// Which plans can show a bug.
@@ -95,8 +97,8 @@ fn by_scenario(mutant: &Mutant) -> bool {
 }
 
 #[test]
-fn planted_bugs_of_the_checks_are_found_by_their_scenarios() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/checkers");
+fn some_planted_bugs_are_found_by_their_scenarios() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     for (mutant, name) in BY_SCENARIO {
         let path = folder.join(name).with_extension("toml");
         let source = std::fs::read_to_string(&path).expect("a scenario is readable");
@@ -111,6 +113,14 @@ fn planted_bugs_of_the_checks_are_found_by_their_scenarios() {
             "{} is not found by {name}: {verdict:?}",
             mutant.name()
         );
+    }
+}
+
+/// In these runs a new PRIM's word to the witness is lost: the pair is in sync, and not protected.
+#[test]
+fn a_verdict_waits_for_the_record_of_the_witness() {
+    for seed in [1_027, 1_029] {
+        assert_eq!(run(PlanRecipe::default(), None, seed).violations, []);
     }
 }
 

@@ -11,6 +11,7 @@ use havre_core::{
     ids::NodeId,
     members::{MemberSet, MemberSlot},
     status::{DrainState, FarmStatus, MemberStanding, Phase, State, WaitReason},
+    verdict::{Protection, VerdictAdvice, VerdictCause},
 };
 use havre_sim::{
     direct::MODULE,
@@ -18,7 +19,10 @@ use havre_sim::{
     plan::{ClusterSetup, FarmSetup, Policy},
 };
 
-use crate::cluster::{A, B, TestCluster, mirror};
+use crate::{
+    cluster::{A, B, TestCluster, mirror},
+    verdict::verdict,
+};
 
 const C: HostId = HostId::node(2);
 const D: HostId = HostId::node(3);
@@ -409,4 +413,20 @@ fn datagrams_without_a_key_stop_no_farm() {
     }
     assert!(w.is("n3 share 256"), "{}", w.story());
     assert_eq!(w.scripts(0, C, ScriptName::StopBoth), 0);
+}
+
+#[test]
+fn a_farm_is_protected_while_two_members_share_and_none_serves_apart() {
+    let mut w = up(farm(3));
+    w.play("isolate = 'b'\nafter = '10s', expect = 'b UP Ready'");
+    assert!(matches!(verdict(&w, &[A, B, C]).cause, VerdictCause::NotHeard { .. }));
+    w.play("power_cut = 'b'");
+    for asked in [&[A, C][..], &[A]] {
+        let found = verdict(&w, asked);
+        assert_eq!(found.protection, Protection::Protected);
+        assert!(matches!(found.advice[0], VerdictAdvice::MemberMissing { .. }));
+    }
+    w.play("order = 'a', do = 'drain'\nafter = '5s', expect = 'a share 0'");
+    assert!(matches!(verdict(&w, &[A, C]).cause, VerdictCause::Drained { .. }));
+    assert_eq!(verdict(&alone(), &[A]).protection, Protection::Unprotected);
 }

@@ -11,6 +11,7 @@ mod modules;
 mod pair;
 mod scenarios;
 mod scripts;
+mod verdict;
 
 #[test]
 fn no_file_is_forgotten() {

@@ -47,6 +47,10 @@ pub(super) struct CheckedSubjects {
 }
 
 impl CheckedSubjects {
+    pub(super) fn all_work(&self) -> bool {
+        self.failing.is_empty() && self.silent.is_empty()
+    }
+
     /// Forgets watches and probes, which died with the daemon.
     pub(super) fn lose_daemon(&mut self) {
         self.watched.clear();

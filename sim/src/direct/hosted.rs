@@ -41,6 +41,7 @@ const RETRY_US: u64 = 200_000;
 const KNOCK_RETRY_US: u64 = 1_000_000;
 
 /// A daemon that runs in the turmoil engine.
+#[derive(Clone)]
 pub(super) struct HostedDaemon {
     pub(super) port: Rc<DaemonPort>,
     store: RecordQueue<(OpId, SavedRecord)>,
@@ -51,6 +52,7 @@ pub(super) struct HostedDaemon {
 }
 
 /// Delays and blocks the segments of one incoming stream.
+#[derive(Clone)]
 struct IncomingStream {
     from: HostId,
     delay: Chance,

@@ -24,6 +24,7 @@ use crate::{
     volume::{SimVolume, VolumeAction},
 };
 
+#[derive(Clone)]
 pub(super) struct SimulatedMachine {
     pub(super) powered: bool,
     pub(super) paused: bool,
@@ -54,6 +55,7 @@ pub(super) struct SimulatedMachine {
 }
 
 /// The process of Havre on a machine.
+#[derive(Clone)]
 pub(super) enum Daemon {
     Off,
     Node(Box<NodeDaemon>),
@@ -62,6 +64,7 @@ pub(super) enum Daemon {
     Hosted(Box<HostedDaemon>),
 }
 
+#[derive(Clone)]
 pub(super) struct NodeDaemon {
     pub(super) node: Node,
     pub(super) out: Out<Effect>,
@@ -87,6 +90,7 @@ pub(super) struct NodeDaemon {
     pub(super) attempts: u64,
 }
 
+#[derive(Clone)]
 pub(super) struct WitnessDaemon {
     pub(super) witness: Witness<ModuleId>,
     pub(super) out: Out<witness::WitnessAction<ModuleId>>,

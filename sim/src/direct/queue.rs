@@ -22,10 +22,15 @@ fn key(at: SimTime, number: u64, slot: u32) -> EventKey {
     Reverse(u128::from(at.as_micros()) << (SLOT_BITS + NUMBER_BITS) | low)
 }
 
+const fn slot_of(key: u128) -> u32 {
+    key as u32 & ((1 << SLOT_BITS) - 1)
+}
+
 const fn at_of(key: u128) -> SimTime {
     SimTime::from_micros((key >> (SLOT_BITS + NUMBER_BITS)) as u64)
 }
 
+#[derive(Clone)]
 pub(super) struct EventQueue {
     keys: BinaryHeap<EventKey>,
     slots: Vec<Option<SimulatedEvent>>,
@@ -56,11 +61,24 @@ impl EventQueue {
     /// Takes the next event: when it happens, its number, and what it is.
     pub(super) fn pop(&mut self) -> Option<(SimTime, u64, SimulatedEvent)> {
         let Reverse(key) = self.keys.pop()?;
-        let slot = key as u32 & ((1 << SLOT_BITS) - 1);
+        let slot = slot_of(key);
         let number = (key >> SLOT_BITS) as u64 & ((1 << NUMBER_BITS) - 1);
         self.free.push(slot);
         let event = self.slots[slot as usize].take().expect("a key's slot is full");
         Some((at_of(key), number, event))
+    }
+
+    /// Forgets the events for which `keep` is false.
+    pub(super) fn retain(&mut self, keep: impl Fn(&SimulatedEvent) -> bool) {
+        self.keys.retain(|Reverse(key)| {
+            self.slots[slot_of(*key) as usize].take_if(|event| !keep(event)).is_none()
+        });
+    }
+
+    /// The next event, and when it happens.
+    pub(super) fn peek(&self) -> Option<(SimTime, &SimulatedEvent)> {
+        let Reverse(key) = self.keys.peek()?;
+        Some((at_of(*key), self.slots[slot_of(*key) as usize].as_ref()?))
     }
 
     /// When the next event happens.

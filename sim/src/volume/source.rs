@@ -57,6 +57,7 @@ struct OpenCall {
 }
 
 /// The source's state machine, and what it has under way.
+#[derive(Clone)]
 pub(super) struct SimulatedSource {
     pub(super) machine: ReplicationSource,
     out: Out<SourceAction>,

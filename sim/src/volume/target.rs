@@ -44,6 +44,7 @@ struct CurrentElement {
 }
 
 /// The target's state machine, and what it has under way.
+#[derive(Clone)]
 pub(super) struct SimulatedTarget {
     pub(super) machine: ReplicationTarget,
     peer: NodeId,

@@ -1,0 +1,276 @@
+//! Puts the verdict to the test. Where it says "protected", a copy of the whole world is made, in
+//! which the plan stops and one machine dies: the service must go on there, with everything that
+//! was acknowledged. The run itself notices nothing of it.
+//!
+//! A verdict is tried when that of a mirror has just become "protected", when a fault has lasted up
+//! to the next step, and at the end. It is not blamed for what no node can know: a fault that is
+//! too young to be noticed, or one that lies in wait, as a script that will fail.
+
+use std::time::Duration;
+
+use havre_core::{
+    event::EventKind,
+    verdict::{NodeStatement, Protection, Verdict, VerdictCause},
+};
+
+use super::{DirectEngine, event::SimulatedEvent};
+use crate::{
+    disk::DiskFaults,
+    expect::{Condition, Property},
+    fact::Fact,
+    net::HostId,
+    oracle::ObservedCluster,
+    plan::{DiskStep, PlanAction, RunPlan},
+    run::RunOptions,
+    time::SimTime,
+};
+
+/// Trials of one run for each of the two occasions before its end.
+const TRIALS_MAX: u32 = 3;
+/// Machines that die in one trial, each in a world of its own: all those of a mirror.
+const VICTIMS_MAX: usize = 3;
+/// A node misses its witness after 13 s. Source: core/src/quorum/monitor.rs.
+const WITNESS_NOTICED: Duration = Duration::from_secs(15);
+/// Time for a takeover, besides time-outs and scripts.
+const TAKEOVER_MAX: Duration = Duration::from_secs(30);
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct VerdictTrials {
+    /// When a fault last began or ended.
+    disturbed: SimTime,
+    /// When to look whether the verdict has changed.
+    look_at: Option<SimTime>,
+    was_protected: bool,
+    after_changes: u32,
+    under_faults: u32,
+}
+
+impl VerdictTrials {
+    /// `None` if the plan does not judge verdicts, or spoils a copy behind the back of its node.
+    pub(super) fn of(plan: &RunPlan) -> Option<Self> {
+        let mut actions = plan.steps.iter().map(|step| &step.action);
+        let rots =
+            actions.any(|step| matches!(step, PlanAction::Disk { fault: DiskStep::Rot, .. }));
+        (plan.expect.judged().contains(&Property::VerdictHolds) && !rots).then_some(Self {
+            disturbed: SimTime::ZERO,
+            look_at: None,
+            was_protected: false,
+            // The verdict of a large farm takes too long to be found after each change.
+            after_changes: if plan.setup.farm.is_some() { TRIALS_MAX } else { 0 },
+            under_faults: 0,
+        })
+    }
+
+    pub(super) fn observe(&mut self, now: SimTime, fact: &Fact) {
+        match fact {
+            Fact::PoweredOff(..) | Fact::Crashed(_) => self.disturbed = now,
+            Fact::News(_, event) => {
+                let changed = matches!(
+                    event.kind,
+                    EventKind::StateChanged { .. } | EventKind::RemoteChanged { .. }
+                );
+                self.look_at = changed.then_some(now).or(self.look_at);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Whether the event is the plan's, or an administrator's.
+fn is_planned(event: &SimulatedEvent) -> bool {
+    use SimulatedEvent as Event;
+    matches!(
+        event,
+        Event::Step(_)
+            | Event::Undo(..)
+            | Event::Check(_)
+            | Event::PowerFails { .. }
+            | Event::PowerReturns(_)
+            | Event::DaemonStarts(_)
+            | Event::Resume { .. }
+            | Event::StartIfStopped(_)
+            | Event::ChooseIfDiverged
+            | Event::End
+    )
+}
+
+impl DirectEngine<'_> {
+    /// Call it between two events.
+    pub(super) fn try_verdict(&mut self) {
+        let Some(mut trials) = self.trials else { return };
+        let looks = trials.look_at.take_if(|at| *at <= self.now).is_some();
+        if looks && trials.after_changes < TRIALS_MAX {
+            let verdict = self.verdict_of(&self.plan.setup.nodes());
+            // No event tells of the witness's answer.
+            if matches!(verdict.cause, VerdictCause::WitnessBehind { .. }) {
+                trials.look_at = Some(self.now + LOOK_PERIOD);
+            }
+            let protected = verdict.protection == Protection::Protected;
+            if protected && !trials.was_protected && self.is_fair(trials) {
+                trials.after_changes += 1;
+                self.try_deaths();
+            }
+            trials.was_protected = protected;
+        }
+        if let Some((at, _)) = self.queue.peek().filter(|(_, next)| self.disturbs(next)) {
+            let due = trials.under_faults < TRIALS_MAX && !self.is_whole();
+            if due && self.is_fair(trials) && self.is_called_protected() {
+                trials.under_faults += 1;
+                self.try_deaths();
+            }
+            trials.disturbed = at;
+        }
+        self.trials = Some(trials);
+    }
+
+    pub(super) fn try_last_verdict(&mut self) {
+        let Some(trials) = self.trials.filter(|trials| self.is_fair(*trials)) else { return };
+        if self.is_called_protected() {
+            self.try_deaths();
+        }
+        // A verdict that never said "protected" would pass every trial.
+        let healed = self.control.settled
+            && self.is_whole()
+            && self.now > trials.disturbed + WITNESS_NOTICED;
+        let verdict = self.verdict_of(&self.plan.setup.nodes());
+        let deserved = healed && self.plan.setup.failover && self.holds(Condition::InSync);
+        if deserved && verdict.protection != Protection::Protected {
+            let text = format!("a healed pair is not called protected: {:?}", verdict.cause);
+            self.violated(Property::VerdictHolds, text);
+        }
+    }
+
+    fn disturbs(&self, event: &SimulatedEvent) -> bool {
+        use PlanAction::{End, Expect, Hold, Load, Settled};
+        match event {
+            SimulatedEvent::Step(index) => !matches!(
+                self.plan.steps[*index].action,
+                Expect { .. } | Hold { .. } | Load(_) | Settled | End
+            ),
+            SimulatedEvent::Undo(..) | SimulatedEvent::Resume { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// The verdict of a console that reaches these nodes.
+    fn verdict_of(&self, hosts: &[HostId]) -> Verdict {
+        let machines = hosts.iter().map(|host| &self.machines[host.index()]);
+        let said = machines.filter(|machine| machine.is_live()).filter_map(|machine| {
+            let at = machine.clock.local(self.now);
+            Some((machine.node()?.node.status(at), at))
+        });
+        let said: Vec<_> = said.collect();
+        let statements =
+            said.iter().map(|(status, at)| NodeStatement { status, at: *at, age: Duration::ZERO });
+        let module = said.iter().find_map(|(status, _)| status.modules.first());
+        Verdict::of(module.map_or("", |module| &module.name), &statements.collect::<Vec<_>>())
+    }
+
+    fn is_called_protected(&self) -> bool {
+        self.verdict_of(&self.plan.setup.nodes()).protection == Protection::Protected
+    }
+
+    fn every_link(&self, test: impl Fn(u8, HostId, HostId) -> bool) -> bool {
+        let hosts = self.plan.setup.everybody();
+        let on = |net| hosts.iter().all(|from| hosts.iter().all(|to| test(net, *from, *to)));
+        (0..self.plan.setup.nets).all(on)
+    }
+
+    /// Whether every daemon runs, and no link is cut.
+    fn is_whole(&self) -> bool {
+        let runs = |host: HostId| self.daemon_runs(host) && self.is_live(host);
+        self.plan.setup.daemons().into_iter().all(runs)
+            && self.every_link(|net, from, to| self.net.is_open(net, from, to))
+    }
+
+    /// Whether the nodes can know of everything that is wrong.
+    fn is_fair(&self, trials: VerdictTrials) -> bool {
+        let setup = &self.plan.setup;
+        let noticed = if self.is_whole() { Duration::ZERO } else { WITNESS_NOTICED };
+        let daemons = setup.daemons();
+        // Nobody watches the way to the router, or to the client.
+        let watched = |host| daemons.contains(&host);
+        let sound_link = |net, from, to| {
+            self.net.weather(net, from, to) == setup.weather
+                && (self.net.is_open(net, from, to) || watched(from) && watched(to))
+        };
+        self.now >= trials.disturbed + noticed + setup.timeout * 2
+            && self.oracle().violations().is_empty()
+            && self.control.cut_in_write.iter().all(Option::is_none)
+            && self.every_link(sound_link)
+            && self.machines.iter().all(|machine| {
+                machine.lag_us == 0
+                    && machine.disk.faults == DiskFaults::default()
+                    && machine.os.faults.iter().all(|(.., times)| *times == 0)
+                    && machine.os.subjects.all_work()
+            })
+    }
+
+    fn try_deaths(&mut self) {
+        let mut victims = self.plan.setup.daemons();
+        let first = self.hash % victims.len() as u64;
+        victims.rotate_left(first as usize);
+        for victim in victims.into_iter().take(VICTIMS_MAX) {
+            if let Err(harm) = self.copy_without_plan().survives(victim) {
+                let text = format!("called protected ({}), but if {victim} dies", self.picture());
+                return self.violated(Property::VerdictHolds, format!("{text}, {harm}"));
+            }
+        }
+    }
+
+    fn copy_without_plan(&self) -> Self {
+        let mut queue = self.queue.clone();
+        queue.retain(|event| !is_planned(event));
+        Self {
+            options: RunOptions::default(),
+            queue,
+            machines: self.machines.clone(),
+            net: self.net.clone(),
+            streams: self.streams.clone(),
+            oracle: Some(Box::new(self.oracle().bookkeeper())),
+            client: self.client.clone(),
+            farm: self.farm.clone(),
+            control: super::PlanProgress::new(self.plan),
+            timeline: Vec::new(),
+            ended: false,
+            checkers: self.checkers.clone(),
+            hosting: None,
+            trials: None,
+            ..*self
+        }
+    }
+
+    fn survives(mut self, victim: HostId) -> Result<(), String> {
+        let setup = &self.plan.setup;
+        // Without a witness, an earlier split brain may have cost blocks.
+        let intact: Vec<_> = (0..setup.load.blocks).filter(|b| self.loss(*b).is_none()).collect();
+        self.power_fails(victim);
+        let noticed = self.now + setup.timeout;
+        let scripts = Duration::from_micros(setup.script_us.1) * 8;
+        let limit = noticed + setup.timeout * 4 + scripts + TAKEOVER_MAX;
+        self.advance(noticed);
+        while !self.has_served_since(noticed) {
+            if self.now > limit {
+                return Err(format!("nobody serves: {}", self.picture()));
+            }
+            self.advance(self.now + LOOK_PERIOD);
+        }
+        intact.into_iter().find_map(|block| self.loss(block)).map_or(Ok(()), Err)
+    }
+
+    fn has_served_since(&self, moment: SimTime) -> bool {
+        if self.plan.setup.farm.is_some() {
+            return self.holds(Condition::SharesWhole);
+        }
+        let idle = !self.client.on || self.plan.setup.load.every.is_zero();
+        let acknowledged = self.oracle().ledger().last_ack().is_some_and(|(at, _)| at >= moment);
+        self.holds(Condition::PrimaryServes) && (idle || acknowledged)
+    }
+
+    /// What the primary of a mirror lacks of a block.
+    fn loss(&self, block: u64) -> Option<String> {
+        let primary = self.primary().filter(|_| self.plan.setup.farm.is_none())?;
+        self.oracle().ledger().judge(block, &self.content(primary, block))
+    }
+}

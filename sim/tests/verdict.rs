@@ -1,0 +1,148 @@
+//! The verdict on what simulated nodes really say. Whether "protected" is true is tried in every
+//! run (`direct/trial.rs`); here: which cause is named, and what old or missing statements change.
+
+use std::time::Duration;
+
+use havre_core::{
+    config::module::StartFailure,
+    status::{NodeStatus, Phase, WaitReason},
+    verdict::{
+        DataChoice, NodeStatement, Protection, STATEMENT_AGE_MAX, Verdict, VerdictAdvice,
+        VerdictCause as Cause,
+    },
+};
+use havre_sim::{
+    net::HostId,
+    plan::{ClusterSetup, Policy},
+};
+
+use crate::cluster::{A, B, POLICIES, TestCluster, mirror};
+
+/// A status, for how long its state has lasted, and its age, both in seconds.
+type Said = (NodeStatus, u64, u64);
+
+fn said(cluster: &TestCluster, host: HostId) -> NodeStatus {
+    cluster.node_status(host).expect("the daemon runs")
+}
+
+/// Also checks that every node comes to it: in another order, and after the way through JSON.
+#[track_caller]
+fn judged(all: &[Said]) -> Verdict {
+    let of = |all: &[Said]| {
+        let statements = all.iter().map(|(status, steady, age)| NodeStatement {
+            status,
+            at: status.modules[0].since + Duration::from_secs(*steady),
+            age: Duration::from_secs(*age),
+        });
+        Verdict::of(&all[0].0.modules[0].name, &statements.collect::<Vec<_>>())
+    };
+    let text = serde_json::to_string(all).expect("plain values");
+    let mut elsewhere: Vec<Said> = serde_json::from_str(&text).expect("as it was written");
+    elsewhere.reverse();
+    assert_eq!(of(all), of(&elsewhere));
+    of(all)
+}
+
+#[track_caller]
+pub(crate) fn verdict(cluster: &TestCluster, hosts: &[HostId]) -> Verdict {
+    judged(&hosts.iter().map(|host| (said(cluster, *host), 0, 0)).collect::<Vec<_>>())
+}
+
+macro_rules! assert_verdict {
+    ($verdict:expr, $protection:ident, $cause:pat) => {{
+        let verdict = $verdict;
+        let right = verdict.protection == Protection::$protection;
+        assert!(right && matches!(verdict.cause, $cause), "{verdict:?}");
+        verdict
+    }};
+}
+
+#[test]
+fn heartbeats_speak_for_a_node_that_cannot_be_asked() {
+    for policy in POLICIES {
+        let pair = TestCluster::pair(mirror(policy));
+        let off = TestCluster::pair(ClusterSetup { failover: false, ..mirror(policy) });
+        for hosts in [&[A, B][..], &[A], &[B]] {
+            let found = assert_verdict!(verdict(&pair, hosts), Protected, Cause::PairReady { .. });
+            let unasked = matches!(found.advice.first(), Some(VerdictAdvice::Unasked { .. }));
+            assert_eq!(unasked, hosts.len() == 1);
+            assert_eq!(found.advice.contains(&VerdictAdvice::NoWitness), policy != Policy::Lease);
+            assert_verdict!(verdict(&off, hosts), Unprotected, Cause::FailoverOff { .. });
+        }
+    }
+}
+
+#[test]
+fn the_last_word_of_a_dead_primary_is_no_second_primary() {
+    let mut pair = TestCluster::pair(mirror(Policy::None));
+    let last = said(&pair, A);
+    pair.play("power_cut = 'a'\nexpect = 'b ALONE Ready', within = '15s'");
+    let both = [(last.clone(), 60, 3), (said(&pair, B), 1, 0)];
+    assert_verdict!(judged(&both), Unprotected, Cause::Silent { .. });
+    let too_old = STATEMENT_AGE_MAX.as_secs() + 1;
+    assert_verdict!(judged(&[(last, 60, too_old)]), Unknown, Cause::NobodyAnswers);
+}
+
+#[test]
+fn a_split_brain_runs_twice_and_then_asks_for_a_choice() {
+    let mut pair = TestCluster::judged(mirror(Policy::None), &[]);
+    assert_eq!(verdict(&pair, &[A, B]).choice, Some(DataChoice::FirstStart));
+    pair.become_pair();
+    pair.play("cut = 'a | b'\nexpect = 'a ALONE Ready, b ALONE Ready', within = '15s'");
+    let both = [(said(&pair, A), 5, 2), (said(&pair, B), 5, 0)];
+    assert_verdict!(judged(&both), RunsTwice, Cause::TwoPrimaries);
+    let mut about_to = both;
+    let rival = &mut about_to[1].0.modules[0];
+    (rival.phase, rival.address_held) = (Phase::Transient, false);
+    assert_verdict!(judged(&about_to), Unprotected, Cause::NotHeard { .. });
+    pair.play("order = 'nodes', do = 'stop'\nexpect = 'a STOP, b STOP', within = '15s'");
+    let found = assert_verdict!(verdict(&pair, &[A, B]), NotRunning, Cause::Diverged);
+    assert!(found.needs_choice_of_data());
+}
+
+/// Promise 9.
+#[test]
+fn nodes_that_disagree_are_never_called_protected() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    let believer = said(&pair, A);
+    pair.play("order = 'b', do = 'stop'\nexpect = 'b STOP', within = '15s'");
+    let after = |seconds| judged(&[(believer.clone(), 60, 0), (said(&pair, B), seconds, 0)]);
+    assert_verdict!(after(0), Unprotected, Cause::Stopped { .. });
+    assert_verdict!(after(60), Unknown, Cause::Contradiction { .. });
+}
+
+#[test]
+fn each_node_must_reach_the_witness() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.play("cut = 'b | w'\nafter = '15s', expect = 'b SECOND Ready'");
+    let nodes = vec![said(&pair, B).name];
+    assert_eq!(verdict(&pair, &[A, B]).cause, Cause::WitnessSilent { nodes });
+    pair.play("power_cut = 'a'\nafter = '15s', expect = 'b WAIT'");
+    let found = verdict(&pair, &[B]);
+    assert_eq!(found.choice, Some(DataChoice::NoQuorum));
+    assert_verdict!(found, NotRunning, Cause::Waits { reason: WaitReason::NoQuorum, .. });
+}
+
+#[test]
+fn a_node_that_is_cut_off_from_a_running_primary_does_not_call_it_stopped() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.play("cut = 'a | b'\nafter = '15s', expect = 'a ALONE Ready, b WAIT'");
+    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::NotHeard { .. });
+    let found = assert_verdict!(verdict(&pair, &[B]), Unknown, Cause::Waits { .. });
+    assert_eq!(found.choice, None);
+}
+
+#[test]
+fn a_failed_start_is_not_running_whatever_the_state_says() {
+    for on_start_failure in [StartFailure::Ignore, StartFailure::Stop] {
+        let mut setup = mirror(Policy::None);
+        setup.guard.on_start_failure = on_start_failure;
+        let mut pair = TestCluster::judged(setup, &[]);
+        pair.play("script = 'a', fault = 'start fails'\norder = 'a', do = 'prim'");
+        pair.run_ms(10_000);
+        match (on_start_failure, verdict(&pair, &[A, B])) {
+            (StartFailure::Stop, found) => assert_verdict!(found, NotRunning, Cause::GaveUp { .. }),
+            (_, found) => assert_verdict!(found, NotRunning, Cause::StartFailed { .. }),
+        };
+    }
+}
