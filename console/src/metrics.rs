@@ -16,13 +16,14 @@ use self::{families::MetricFamily as M, sheet::MetricSheet};
 use crate::{
     access, alarms,
     picture::{ClusterPicture, NodeAnswer},
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
     visit::AccountRole,
 };
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    let operation = Operation::get("/metrics", "Verdicts and this node's state, for Prometheus.");
+    let operation =
+        ApiOperation::get("/metrics", "Verdicts and this node's state, for Prometheus.");
     let operation = operation.open_to(AccountRole::Monitor).answers_media("text/plain");
     table.interface(operation, get(scrape));
 }

@@ -17,7 +17,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
     visit::AccountRole,
 };
@@ -81,7 +81,7 @@ struct ClusterOrderQuery {
 }
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    let operation = Operation::post(
+    let operation = ApiOperation::post(
         "/api/v1/cluster/modules/{name}/orders/{order}",
         "Gives an order (start, stop, swap, restart ...) to the module's nodes in a safe sequence.",
     );

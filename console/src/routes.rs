@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::{Router, routing::MethodRouter};
 
-pub(crate) use self::openapi::Operation;
+pub(crate) use self::openapi::ApiOperation;
 use crate::{service::Console, visit::AccountRole};
 
 pub(crate) type RouteHandler = MethodRouter<Arc<Console>>;
@@ -27,7 +27,7 @@ pub(crate) enum RouteAudience {
 pub(crate) struct RouteTable {
     for_browsers: Vec<(RouteAudience, &'static str, RouteHandler)>,
     for_members: Vec<(&'static str, RouteHandler)>,
-    operations: Vec<Operation>,
+    operations: Vec<ApiOperation>,
 }
 
 impl RouteTable {
@@ -63,7 +63,7 @@ impl RouteTable {
 
     /// A route of the interface: for root, for the other nodes, and for the role that the
     /// operation names. The handler gets an `Extension<Caller>`, and fails with `RefusedRequest`.
-    pub(crate) fn interface(&mut self, operation: Operation, handler: RouteHandler) {
+    pub(crate) fn interface(&mut self, operation: ApiOperation, handler: RouteHandler) {
         if let Some(role) = operation.role {
             self.for_browsers.push((RouteAudience::Program(role), operation.path, handler.clone()));
         }

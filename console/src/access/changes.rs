@@ -22,7 +22,7 @@ use super::{
     sessions::SessionTimes,
 };
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
     shared::exchange,
     visit::AccountRole,
@@ -66,9 +66,10 @@ pub(super) struct AccessSummary {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = Operation::get(PATH, "The console's accounts, addresses and authority.");
+    let operation = ApiOperation::get(PATH, "The console's accounts, addresses and authority.");
     table.interface(operation.answers::<AccessSummary>(), get(summary));
-    let operation = Operation::post(PATH, "Changes the console's accounts, or how it is reached.");
+    let operation =
+        ApiOperation::post(PATH, "Changes the console's accounts, or how it is reached.");
     table.interface(operation.takes::<AccessChange>().answers::<AccessChanged>(), post(take));
 }
 

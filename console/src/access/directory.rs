@@ -24,7 +24,7 @@ use super::{
     accounts::{KnownPerson, PersonProof},
 };
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::ConsoleState,
     shared::SharedSettings,
     visit::AccountRole,
@@ -138,7 +138,7 @@ impl DirectorySettings {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = Operation::post(TEST_PATH, "Asks the directory for the role of a person.");
+    let operation = ApiOperation::post(TEST_PATH, "Asks the directory for the role of a person.");
     table.interface(operation.takes::<DirectoryTrial>().answers::<AccountRole>(), post(test));
     page::routes(table);
 }

@@ -22,7 +22,7 @@ use super::{
     words,
 };
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
     visit::AccountRole::{Admin, Control, Monitor},
     words::Language,
@@ -79,18 +79,19 @@ impl AlarmTestResult {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = Operation::get(ALARMS, "The receivers of alarms, and the last deliveries.");
+    let operation = ApiOperation::get(ALARMS, "The receivers of alarms, and the last deliveries.");
     table.interface(operation.open_to(Monitor).answers::<AlarmsReply>(), get(list));
-    let operation = Operation::post(ADD, "Adds a receiver of alarms, for all nodes.");
+    let operation = ApiOperation::post(ADD, "Adds a receiver of alarms, for all nodes.");
     table.interface(operation.open_to(Admin).takes::<NewAlarmChannel>(), post(add));
-    let operation = Operation::post(REMOVE, "Removes a receiver of alarms.");
+    let operation = ApiOperation::post(REMOVE, "Removes a receiver of alarms.");
     table.interface(operation.open_to(Admin).takes::<ReceiverName>(), post(remove));
-    let operation = Operation::post(TEST, "Sends a test from every node.").takes::<ReceiverName>();
+    let operation =
+        ApiOperation::post(TEST, "Sends a test from every node.").takes::<ReceiverName>();
     table.interface(operation.open_to(Control).answers::<Vec<AlarmTestResult>>(), post(test));
-    let operation = Operation::post(TEST_HERE, "Sends a test from this node; answers why not.");
+    let operation = ApiOperation::post(TEST_HERE, "Sends a test from this node; answers why not.");
     let operation = operation.takes::<NewAlarmChannel>().answers::<Option<AlarmFailure>>();
     table.interface(operation, post(test_here));
-    let operation = Operation::get(DELIVERIES, "The alarms that this node sends or has sent.");
+    let operation = ApiOperation::get(DELIVERIES, "The alarms that this node sends or has sent.");
     let own = async |State(console): ConsoleState| Json(console.alarms.deliveries());
     table.interface(operation.answers::<Vec<AlarmDelivery>>(), get(own));
 }

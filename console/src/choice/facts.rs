@@ -21,7 +21,7 @@ use tracing::warn;
 
 use super::scan::{CopyContent, CopyScan};
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
     visit::AccountRole,
 };
@@ -93,7 +93,8 @@ pub(crate) async fn of(
 
 pub(super) fn routes(table: &mut RouteTable) {
     let summary = "What this node's copy of a mirror holds, and when it worked alone.";
-    let operation = Operation::get("/api/v1/copies/{name}", summary).open_to(AccountRole::Monitor);
+    let operation =
+        ApiOperation::get("/api/v1/copies/{name}", summary).open_to(AccountRole::Monitor);
     table.interface(operation.answers::<CopyFacts>(), get(tell));
 }
 

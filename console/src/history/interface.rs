@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{incident::Incident, story, telling};
 use crate::{
     page::words::not_found,
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::ConsoleState,
     visit::AccountRole,
     words::Language,
@@ -53,7 +53,7 @@ struct ToldStep {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = Operation::get(
+    let operation = ApiOperation::get(
         "/api/v1/cluster/modules/{name}/history",
         "The incidents of a module, from the logs of all nodes; texts follow Accept-Language.",
     );

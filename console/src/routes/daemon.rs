@@ -11,10 +11,10 @@ use havre_runtime::{
     modules::setup::SetupReport,
 };
 
-use super::Operation;
+use super::ApiOperation;
 
-pub(super) fn operations() -> Vec<Operation> {
-    let (get, post) = (Operation::get, Operation::post);
+pub(super) fn operations() -> Vec<ApiOperation> {
+    let (get, post) = (ApiOperation::get, ApiOperation::post);
     let log = |path, summary| get(path, summary).query::<api::LogQuery>().answers::<LogReply>();
     vec![
         get("/api/v1/status", "The state of this node.").answers::<NodeSnapshot>(),

@@ -17,7 +17,7 @@ enum Content {
 }
 
 /// A route of the interface, as its description tells it.
-pub(crate) struct Operation {
+pub(crate) struct ApiOperation {
     method: &'static str,
     pub(super) path: &'static str,
     summary: &'static str,
@@ -28,7 +28,7 @@ pub(crate) struct Operation {
     answers: Option<Content>,
 }
 
-impl Operation {
+impl ApiOperation {
     pub(crate) fn get(path: &'static str, summary: &'static str) -> Self {
         Self { method: "get", path, summary, role: None, query: None, takes: None, answers: None }
     }
@@ -141,7 +141,7 @@ pub fn openapi() -> String {
 
 pub(super) fn routes(table: &mut RouteTable) {
     const JSON: &str = "application/json";
-    let operation = Operation::get("/api/v1/openapi.json", "This description.");
+    let operation = ApiOperation::get("/api/v1/openapi.json", "This description.");
     let handler = get(async || ([(CONTENT_TYPE, JSON)], openapi()));
     table.interface(operation.open_to(AccountRole::Monitor).answers_media(JSON), handler);
 }

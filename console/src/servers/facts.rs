@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{process::Command, time::timeout};
 
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
 };
 
@@ -81,7 +81,8 @@ async fn fetch(console: Arc<Console>, node: String) {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = Operation::get(PATH, "Room on this node's disks, and its certificate's end.");
+    let operation =
+        ApiOperation::get(PATH, "Room on this node's disks, and its certificate's end.");
     table.interface(operation.answers::<MachineFacts>(), get(own));
 }
 

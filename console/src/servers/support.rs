@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use crate::{
     page::answer::{ZIP, archive},
     picture::NodePicture,
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState, now_ms},
     visit::{AccountRole, Visit},
 };
@@ -45,7 +45,8 @@ struct SnapshotQuery {
 
 pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, PATH, get(of_all));
-    let operation = Operation::get(OF_NODE, "This node's snapshot for support, without secrets.");
+    let operation =
+        ApiOperation::get(OF_NODE, "This node's snapshot for support, without secrets.");
     let operation = operation.open_to(AccountRole::Admin).query::<SnapshotQuery>();
     table.interface(operation.answers_media(ZIP), get(of_this_node));
 }

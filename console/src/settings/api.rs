@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     page::answer::{ZIP, archive},
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::ConsoleState,
     visit::AccountRole,
 };
@@ -88,19 +88,20 @@ struct RestoredVersion {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let mut add = |operation: Operation, handler| {
+    let mut add = |operation: ApiOperation, handler| {
         table.interface(operation.open_to(AccountRole::Admin), handler);
     };
     let changing = |path, summary| {
-        Operation::post(path, summary).query::<ChangeConsent>().answers::<AppliedSettings>()
+        ApiOperation::post(path, summary).query::<ChangeConsent>().answers::<AppliedSettings>()
     };
-    let one = Operation::post("/api/v1/check", "Checks a userconfig.xml; changes nothing.");
+    let one = ApiOperation::post("/api/v1/check", "Checks a userconfig.xml; changes nothing.");
     add(one.query::<CheckQuery>().takes_media("text/xml").answers::<CheckedText>(), post(check));
-    let one = Operation::get("/api/v1/settings/{name}", "The files that a module runs with.");
+    let one = ApiOperation::get("/api/v1/settings/{name}", "The files that a module runs with.");
     add(one.answers::<ModuleSettings>(), get(read));
-    let one = Operation::get("/api/v1/settings/{name}/version", "The version of a module's files.");
+    let one =
+        ApiOperation::get("/api/v1/settings/{name}/version", "The version of a module's files.");
     add(one.answers::<SettingsVersion>(), get(version));
-    let one = Operation::get("/api/v1/settings/{name}/package", "A module as a .safe package.");
+    let one = ApiOperation::get("/api/v1/settings/{name}/package", "A module as a .safe package.");
     add(one.answers_media(ZIP), get(download));
     let one = changing("/api/v1/settings/{name}", "Changes files on all nodes, or on none.");
     add(one.takes::<ChangedFiles>(), post(change).layer(BODY_LIMIT));

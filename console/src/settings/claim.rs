@@ -37,7 +37,7 @@ use super::{
     stored::{SettingsVersion, StoredSettings, on_disk},
 };
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
 };
 
@@ -97,7 +97,7 @@ impl SettingsClaims {
 
 pub(super) fn routes(table: &mut RouteTable) {
     let summary = "Reserves the settings of a module on this node for one change.";
-    let operation = Operation::post("/api/v1/settings/{name}/claim", summary);
+    let operation = ApiOperation::post("/api/v1/settings/{name}/claim", summary);
     table.interface(operation.takes::<ClaimRequest>().answers::<ClaimAnswer>(), post(answer));
 }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{SetupResult, blocking, machine::SetupMachine, site::SetupSite};
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{ConsoleState, now_ms},
 };
 
@@ -34,7 +34,7 @@ pub(super) enum SetupRepair {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = Operation::post(PATH, "Prepares this node for an application.");
+    let operation = ApiOperation::post(PATH, "Prepares this node for an application.");
     table.interface(operation.takes::<SetupRepair>().answers::<()>(), post(repair_here));
 }
 

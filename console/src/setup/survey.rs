@@ -30,7 +30,7 @@ use super::{
     site::{SetupSite, patiently},
 };
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::ConsoleState,
     words::Language,
 };
@@ -74,9 +74,10 @@ pub(super) struct ServerSurvey {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let found = Operation::get(FOUND, "The known applications that are installed on this node.");
+    let found = ApiOperation::get(FOUND, "The known applications that are installed on this node.");
     table.interface(found.answers::<InstalledApplications>(), get(find_here));
-    let survey = Operation::post(SURVEY, "What this node has of an application to be protected.");
+    let survey =
+        ApiOperation::post(SURVEY, "What this node has of an application to be protected.");
     table.interface(survey.takes::<SurveyRequest>().answers::<ServerSurvey>(), post(survey_here));
 }
 

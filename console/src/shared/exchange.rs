@@ -9,7 +9,7 @@ use tracing::debug;
 
 use super::SharedEntries;
 use crate::{
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState},
 };
 
@@ -19,7 +19,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    let operation = Operation::post(PATH, "Exchanges the settings that every node keeps.");
+    let operation = ApiOperation::post(PATH, "Exchanges the settings that every node keeps.");
     table.interface(operation.takes::<SharedEntries>().answers::<SharedEntries>(), post(take));
 }
 

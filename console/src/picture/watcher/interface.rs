@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     picture::{ClusterPicture, ModulePicture, NodePicture, sentences},
-    routes::{Operation, RouteTable},
+    routes::{ApiOperation, RouteTable},
     service::{Console, ConsoleState, now_ms},
     visit::AccountRole,
     words::Language,
@@ -82,10 +82,10 @@ struct ClusterNode {
 }
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    let operation = Operation::get(WATCH_PATH, "The state of this node, once it has changed.");
+    let operation = ApiOperation::get(WATCH_PATH, "The state of this node, once it has changed.");
     table.interface(operation.query::<ChangeQuery>().answers::<WatchReply>(), get(watch));
     let summary = "The verdict of every module, and what every node says, with its age.";
-    let operation = Operation::get("/api/v1/cluster", summary).open_to(AccountRole::Monitor);
+    let operation = ApiOperation::get("/api/v1/cluster", summary).open_to(AccountRole::Monitor);
     table.interface(operation.query::<ChangeQuery>().answers::<ClusterReply>(), get(cluster));
 }
 
