@@ -21,6 +21,7 @@ use crate::{
     config::cluster::LinkTiming,
     ids::LinkId,
     machine::{Machine, Out},
+    status::MirrorSafeguards,
     time::Instant,
 };
 
@@ -31,6 +32,8 @@ const LATE_MIN: Duration = Duration::from_millis(20);
 const SECOND_LOOK: Duration = Duration::from_millis(2);
 /// Pulses that a link gets to prove itself after a late wake-up.
 const GRACE_PULSES: u32 = 2;
+/// Pulses that must be missing before people are told so.
+const OVERDUE_PULSES: u32 = 4;
 
 /// How long after a change of the configuration the longer time-out counts.
 const CHANGE_GRACE: Duration = Duration::from_secs(20);
@@ -118,6 +121,16 @@ impl Membership {
     /// Whether the peer is heard on any network.
     pub fn alive(&self) -> bool {
         self.alive
+    }
+
+    /// Whether the peer still counts as alive although its heartbeats have stopped. It is shown,
+    /// and decides nothing.
+    pub fn is_overdue(&self, now: Instant) -> bool {
+        let is_late = |link: &LinkLiveness| {
+            let silence = link.timing.timeout.saturating_sub(link.expires.since(now));
+            silence > MirrorSafeguards::OVERDUE_MIN.max(link.timing.pulse * OVERDUE_PULSES)
+        };
+        self.alive && self.links.values().filter(|link| link.up).all(is_late)
     }
 
     /// Whether heartbeats arrive on this network.

@@ -84,6 +84,21 @@ fn the_last_word_of_a_dead_primary_is_no_second_primary() {
 }
 
 #[test]
+fn a_pair_with_a_dead_node_is_not_protected_while_the_time_out_runs() {
+    for (dead, left, protection) in
+        [("a", B, Protection::Unknown), ("b", A, Protection::Unprotected)]
+    {
+        let timeout = Duration::from_secs(8);
+        let mut pair = TestCluster::pair(ClusterSetup { timeout, ..mirror(Policy::None) });
+        let unchanged = if left == A { "a PRIM Ready" } else { "b SECOND Ready" };
+        pair.play(&format!("power_cut = '{dead}'\nafter = '4s', expect = '{unchanged}'"));
+        let found = verdict(&pair, &[left]);
+        assert!(matches!(found.cause, Cause::Overdue { .. }), "{found:?}");
+        assert_eq!((found.protection, found.advice), (protection, vec![VerdictAdvice::NoWitness]));
+    }
+}
+
+#[test]
 fn a_split_brain_runs_twice_and_then_asks_for_a_choice() {
     let mut pair = TestCluster::judged(mirror(Policy::None), &[]);
     assert_eq!(verdict(&pair, &[A, B]).choice, Some(DataChoice::FirstStart));

@@ -88,7 +88,7 @@ impl ChangeFilter {
             _ => {}
         }
         // A takeover is told when it is done, with the time that it took.
-        let is_under_way = passes && level.protection == Protection::NotRunning;
+        let is_under_way = passes && level.protection >= Protection::NotRunning;
         let looks = !is_under_way && !std::mem::replace(&mut self.has_looked, true);
         looks.then_some(AlarmNeed::TellIfFailed)
     }

@@ -3,7 +3,7 @@
 
 use havre_core::{
     status::{DrainState, FarmStatus, ModuleStatus, Phase, State},
-    verdict::Protection,
+    verdict::{Protection, VerdictCause},
 };
 use maud::{Markup, html};
 
@@ -30,6 +30,9 @@ pub(crate) fn seen(
     module: &ModulePicture,
     node: &str,
 ) -> Option<(State, Phase)> {
+    if matches!(&module.verdict.cause, VerdictCause::Overdue { node: late, .. } if late == node) {
+        return None;
+    }
     let said = picture.status(node, &module.name).map(|status| (status.state, status.phase));
     let mut peers = statuses(picture, module).flat_map(|status| &status.peers);
     said.or_else(|| peers.find(|peer| peer.name == node && peer.alive)?.state)
@@ -65,9 +68,10 @@ pub(crate) fn servers(l: Language, picture: &ClusterPicture, module: &ModulePict
 }
 
 fn server(l: Language, picture: &ClusterPicture, module: &ModulePicture, node: &String) -> Markup {
-    let (seen, status) = (seen(picture, module, node), picture.status(node, &module.name));
+    let (seen, said) = (seen(picture, module, node), picture.status(node, &module.name));
+    let status = seen.and(said);
     let serves = module.verdict.serving.contains(node);
-    let answers = picture.node(node).is_some_and(|node| node.current().is_some());
+    let answers = said.is_none() && picture.node(node).is_some_and(|node| node.current().is_some());
     let role = match seen {
         None if answers => words::not_configured(l),
         None => words::silent(l),
@@ -145,7 +149,8 @@ fn wire(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup
         true => "M4 15h124m-14-11 14 11-14 11",
         false => "M136 15H12m14-11L12 15l14 11",
     };
-    let (shape, text) = if any(|status| status.peers.iter().any(|peer| !peer.alive)) {
+    let is_overdue = matches!(module.verdict.cause, VerdictCause::Overdue { .. });
+    let (shape, text) = if is_overdue || any(|status| status.peers.iter().any(|peer| !peer.alive)) {
         (CUT, words::no_contact(l))
     } else if any(|status| status.resync.is_some()) {
         (arrow, words::catches_up(l))

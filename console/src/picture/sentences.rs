@@ -161,6 +161,9 @@ fn finding(l: Language, picture: &ClusterPicture, verdict: &Verdict) -> (String,
             (w::check_fails(l, node, resources.join(", ")), w::havre_repairs(l))
         }
         Cause::Silent { node } => (w::silent(l, node), w::get_back(l, node)),
+        Cause::Overdue { node, timeout } => {
+            (w::overdue(l, node), w::await_timeout(l, l.span(*timeout)))
+        }
         Cause::NotHeard { node } => (w::not_heard(l, node), w::repair_heartbeats(l)),
         Cause::WaitsUnasked { node } => (w::waits_unasked(l, node), w::ask_there(l, node)),
         Cause::NotConfigured { node } => {

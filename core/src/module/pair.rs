@@ -126,6 +126,7 @@ impl MirrorModule {
         status.epoch = self.quorum.epoch();
         if let Some(safeguards) = &mut status.safeguards {
             safeguards.witness_behind = self.quorum.witness_is_behind();
+            safeguards.peer_overdue = self.membership.is_overdue(now);
         }
         for peer in &mut status.peers {
             let link =

@@ -28,8 +28,15 @@ pub struct MirrorSafeguards {
     pub failover: bool,
     /// The same of the peer, from its heartbeats; `None` if it is not heard.
     pub peer_failover: Option<bool>,
+    /// Whether the peer's heartbeats have stopped, and the time-out is still running.
+    pub peer_overdue: bool,
     /// Silence after which the peer counts as lost.
     pub timeout: Duration,
     /// Why the virtual address could not be set here at the last attempt.
     pub address_problem: Option<String>,
+}
+
+impl MirrorSafeguards {
+    /// Least silence after which heartbeats are overdue.
+    pub const OVERDUE_MIN: Duration = Duration::from_secs(3);
 }

@@ -36,7 +36,10 @@ pub(super) fn gather(verdict: &Verdict, members: &[Member<'_>]) -> Vec<VerdictAd
             advice.push(VerdictAdvice::MemberMissing { node: node() });
         }
         let Some(status) = member.status() else {
-            advice.extend(member.shown.map(|_| VerdictAdvice::Unasked { node: node() }));
+            let is_heard = !matches!(verdict.cause, VerdictCause::Overdue { .. });
+            advice.extend(
+                member.shown.filter(|_| is_heard).map(|_| VerdictAdvice::Unasked { node: node() }),
+            );
             continue;
         };
         for resource in status.checks.resources.iter().filter(|_| member.serves()) {

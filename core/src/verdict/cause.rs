@@ -63,6 +63,11 @@ pub enum VerdictCause {
     Silent {
         node: String,
     },
+    /// Its heartbeats have stopped, and Havre waits for the time-out before it acts.
+    Overdue {
+        node: String,
+        timeout: Duration,
+    },
     /// It answers, but heartbeats do not pass.
     NotHeard {
         node: String,
@@ -128,6 +133,7 @@ impl VerdictCause {
             | Self::Resynchronising { .. }
             | Self::WitnessBehind { .. }
             | Self::CheckFails { .. }
+            | Self::Overdue { .. }
             | Self::Waits { reason: WaitReason::BootHold, .. } => Responsible::Havre,
             Self::TwoPrimaries | Self::FirstStart | Self::Diverged => Responsible::DataOwner,
             _ => Responsible::Technician,

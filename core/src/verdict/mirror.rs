@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     mutant::{self, Mutant},
-    status::{Arbiter, Phase, State, WaitReason},
+    status::{Arbiter, MirrorSafeguards, Phase, State, WaitReason},
 };
 
 const PRIMARY: Option<(State, Phase)> = Some((State::Prim, Phase::Ready));
@@ -71,8 +71,24 @@ fn contradiction(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
     (lasts && settled && !fits).then(|| VerdictCause::Contradiction { states: reports.map(state) })
 }
 
+/// `listener` has missed the last heartbeats of `sender`.
+fn overdue(sender: &Member<'_>, listener: &Member<'_>) -> Option<VerdictCause> {
+    let timeout = listener.safeguards().filter(|own| own.peer_overdue)?.timeout;
+    let lives = sender.report.is_some_and(|own| own.statement.age < MirrorSafeguards::OVERDUE_MIN);
+    let node = sender.name();
+    Some(if lives {
+        VerdictCause::NotHeard { node }
+    } else {
+        VerdictCause::Overdue { node, timeout }
+    })
+}
+
 fn running(primary: &Member<'_>, other: &Member<'_>) -> Verdict {
-    let Some(cause) = weakness(primary, other) else {
+    let missed = overdue(primary, other);
+    if let Some(cause @ VerdictCause::Overdue { .. }) = missed {
+        return Verdict::new(Protection::Unknown, cause, &[]);
+    }
+    let Some(cause) = weakness(primary, other).or(overdue(other, primary)).or(missed) else {
         let cause = VerdictCause::PairReady { primary: primary.name(), secondary: other.name() };
         return Verdict::new(Protection::Protected, cause, &[primary]);
     };

@@ -236,4 +236,14 @@ words! {
         "Cette application est configurée sans second serveur."
         "Diese Anwendung ist ohne zweiten Server eingerichtet."
         "Esta aplicación está configurada sin un segundo servidor.";
+    overdue(node)
+        "{node} has just stopped answering, and users may be waiting."
+        "{node} vient de cesser de répondre, et les utilisateurs attendent peut-être."
+        "{node} antwortet seit Kurzem nicht mehr, und Benutzer warten vielleicht."
+        "{node} acaba de dejar de responder y puede que los usuarios estén esperando.";
+    await_timeout(span)
+        "Wait: Havre gives a server up after {span} of silence."
+        "Patientez : Havre abandonne un serveur après {span} de silence."
+        "Warten Sie: Havre gibt einen Server nach {span} Stille auf."
+        "Espere: Havre da por perdido un servidor tras {span} de silencio.";
 }

@@ -173,8 +173,9 @@ impl Mirror {
                 PolicyKind::Ping => Arbiter::PingedHost,
                 PolicyKind::Lease => Arbiter::Witness,
             },
-            // Added from what the quorum knows.
+            // Added from what quorum and membership know.
             witness_behind: false,
+            peer_overdue: false,
             replicated: self.settings.shape.replicated,
             failover: self.settings.failover,
             peer_failover: self.beat().map(|beat| beat.failover),
