@@ -140,10 +140,11 @@ crate::words::words! {
         "Nothing was changed: {error}" "Rien n’a été modifié : {error}"
         "Nichts wurde geändert: {error}" "No se ha cambiado nada: {error}";
     unreached(node)
-        "{node} does not answer: changes follow when it is back."
-        "{node} ne répond pas : les modifications suivront à son retour."
-        "{node} antwortet nicht: Änderungen folgen, sobald er zurück ist."
-        "{node} no responde: los cambios le llegarán cuando vuelva.";
+        "{node} does not answer: changes follow when it is back, or has been updated."
+        "{node} ne répond pas : les modifications suivront à son retour ou après sa mise à \
+         jour."
+        "{node} antwortet nicht: Änderungen folgen, wenn er zurück oder aktualisiert ist."
+        "{node} no responde: los cambios llegarán cuando vuelva o se haya actualizado.";
     uncovered(host)
         "The console’s authority may not vouch for {host}. Root can make a new one that may:"
         "L’autorité de la console ne peut pas garantir {host}. Root peut en créer une qui le peut :"

@@ -46,7 +46,7 @@ pub enum ClientError {
     Refused(String),
     #[error("the havre daemon does not answer: see `journalctl -u havre`")]
     Silent,
-    #[error("the havre daemon answers something else ({0}): are both of the same release?")]
+    #[error("the havre daemon answers something else ({0}): update it, if its release is older")]
     Unusable(String),
 }
 

@@ -162,9 +162,16 @@ impl Peer<'_> {
         })
     }
 
-    async fn poll(&self, about: NodeDescription) -> Result<NodeAnswer, Unanswered> {
+    async fn poll(&mut self, about: NodeDescription) -> Result<NodeAnswer, Unanswered> {
         let confirmed = Instant::now();
-        let snapshot = Arc::new(self.get::<NodeSnapshot>("/api/v1/status").await?);
+        let mut snapshot: NodeSnapshot = self.get("/api/v1/status").await?;
+        if snapshot.node.modules.iter().any(|module| !module.orders.is_empty()) {
+            // It has been updated.
+            self.contact = Contact::Unknown;
+        }
+        let states = snapshot.node.modules.iter().map(|module| module.state);
+        snapshot.node.witness = witness_of_first_release(snapshot.node.witness, states);
+        let snapshot = Arc::new(snapshot);
         Ok(NodeAnswer { snapshot, about, confirmed, taken_ms: now_ms(), clock_offset_ms: None })
     }
 
@@ -179,5 +186,28 @@ impl Peer<'_> {
                 Err(Unanswered::Refused(serde_json::from_slice::<ErrorReply>(&answer.body)?.error))
             }
         }
+    }
+}
+
+/// Release 0.1.0 asks the witness only for the right to run, and otherwise calls it silent.
+fn witness_of_first_release(
+    said: Option<bool>,
+    mut states: impl Iterator<Item = State>,
+) -> Option<bool> {
+    said.filter(|answers| {
+        *answers || states.any(|state| matches!(state, State::Prim | State::Alone))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secondary_of_the_first_release_knows_nothing_of_the_witness() {
+        let believed = |said, state| witness_of_first_release(Some(said), [state].into_iter());
+        assert_eq!(believed(false, State::Second), None);
+        assert_eq!(believed(false, State::Prim), Some(false));
+        assert_eq!(believed(true, State::Second), Some(true));
     }
 }
