@@ -143,7 +143,13 @@ impl Cutter<'_> {
             if is_like && !open.nodes.contains(&name) && open.taken_over_by.is_none() {
                 return open.nodes.push(name);
             }
-            if is_young && open.cause.is_symptom() && cause.is_failure() && !cause.is_symptom() {
+            // Corrected clocks are off by milliseconds: a swap that the secondary was told may seem
+            // to follow the primary's stop.
+            let is_its_order = open.cause == IncidentCause::Ceased
+                && age < SAME_CAUSE_MS
+                && matches!(cause, IncidentCause::Ordered { action: ModuleAction::Swap, .. });
+            let explains = is_young && open.cause.is_symptom() && cause.is_failure();
+            if is_its_order || explains && !cause.is_symptom() {
                 (open.cause, open.nodes, open.precision) = (cause, vec![name], precision);
                 return;
             }

@@ -47,6 +47,9 @@ pub(super) fn consequences(l: Language, incident: &Incident) -> String {
         _ if incident.waited_ms == 0 => kept_running(l, incident),
         WaitPrecision::Measured => Some(words::waited(l, span)),
         WaitPrecision::About => Some(words::waited_about(l, span)),
+        WaitPrecision::AtLeast if incident.cause == IncidentCause::Restarted => {
+            Some(words::waited_after_return(l, span))
+        }
         WaitPrecision::AtLeast => Some(words::waited_at_least(l, span)),
     };
     let loss = incident.loss.map(|loss| match loss {

@@ -246,4 +246,11 @@ crate::words::words! {
         "Lines that contain" "Lignes contenant" "Zeilen mit dem Text" "Líneas que contienen";
     only_scripts() "Only scripts" "Scripts seulement" "Nur Skripte" "Solo scripts";
     search() "Search" "Chercher" "Suchen" "Buscar";
+    waited_after_return(span)
+        "Users waited while it was away, which no log tells, and {span} more."
+        "Les utilisateurs ont attendu pendant son absence, dont aucun journal ne donne la durée, \
+         puis encore {span}."
+        "Benutzer warteten, solange es fort war (wie lange, sagt kein Protokoll), und weitere \
+         {span}."
+        "Los usuarios esperaron durante su ausencia, cuya duración no consta, y {span} más.";
 }

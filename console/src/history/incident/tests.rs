@@ -167,7 +167,8 @@ fn a_cut_cable_is_no_death_and_its_split_brain_stays_open() {
 fn after_a_power_cut_of_all_the_wait_is_only_a_lower_bound() {
     let logs = Logs::pair().boots(900, B).boots(920, A).state(925, A, ALONE);
     logs.tell(&[
-        "Havre started anew on b without having been stopped. Users waited at least 25 s.",
+        "Havre started anew on b without having been stopped. Users waited while it was away, \
+         which no log tells, and 25 s more.",
     ]);
 }
 
@@ -182,4 +183,12 @@ fn a_member_of_a_farm_has_failed_when_no_network_carries_it() {
     one_cut()
         .log(90, B, link("y", false))
         .tell(&["a failed. The application kept running elsewhere."]);
+}
+
+#[test]
+fn a_swap_that_seems_to_follow_the_stop_of_the_primary_is_still_its_cause() {
+    let logs = Logs::pair().state(50, A, BUSY).order(51, B, ModuleAction::Swap).state(52, B, ALONE);
+    logs.tell(&[
+        "Move, ordered by anna; b took over. Users waited 2 s. No acknowledged change was lost.",
+    ]);
 }
