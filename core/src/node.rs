@@ -61,7 +61,7 @@ pub struct Node {
     modules: BTreeMap<ModuleId, Module>,
     boots: BTreeMap<ModuleId, Instant>,
     incarnation: Incarnation,
-    /// What is known of the witness; `None`: no module depends on one.
+    /// What is known of the witness; `None`: no module has depended on one yet.
     witness: Option<WitnessMonitor>,
     /// What was promised for modules that were removed.
     promises: BTreeMap<ModuleId, Promises>,
@@ -479,7 +479,7 @@ impl Machine for Node {
     fn deadline(&self) -> Option<Instant> {
         let modules = self.modules.values().filter_map(Machine::deadline).min();
         let boots = self.boots.values().copied().min();
-        let witness = self.witness.as_ref().and_then(Machine::deadline);
+        let witness = self.witness_deadline();
         earliest(earliest(modules, witness), earliest(boots, self.beat_deadline()))
     }
 

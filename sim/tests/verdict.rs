@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use havre_core::{
     config::module::StartFailure,
+    effect::Command,
     status::{NodeStatus, Phase, WaitReason},
     verdict::{
         DataChoice, NodeStatement, Protection, STATEMENT_AGE_MAX, Verdict, VerdictAdvice,
@@ -12,6 +13,7 @@ use havre_core::{
     },
 };
 use havre_sim::{
+    direct::MODULE,
     net::HostId,
     plan::{ClusterSetup, Policy},
 };
@@ -160,4 +162,18 @@ fn a_failed_start_is_not_running_whatever_the_state_says() {
             (_, found) => assert_verdict!(found, NotRunning, Cause::StartFailed { .. }),
         };
     }
+}
+
+#[test]
+fn the_witness_still_answers_a_secondary_whose_module_was_replaced() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.run_ms(120_000);
+    pair.play("order = 'b', do = 'stop'\nexpect = 'b STOP', within = '15s'");
+    pair.run_ms(1_000);
+    let setup = pair.setup(B);
+    pair.ask(B, Command::Remove { module: MODULE });
+    pair.run_ms(15_000);
+    pair.install(B, MODULE, setup);
+    pair.run_ms(15_000);
+    assert_eq!(said(&pair, B).witness, Some(true));
 }

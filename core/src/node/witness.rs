@@ -18,6 +18,10 @@ impl Node {
         self.asks_witness().then(|| self.witness.as_ref().is_some_and(WitnessMonitor::answers))
     }
 
+    pub(super) fn witness_deadline(&self) -> Option<Instant> {
+        self.witness.as_ref().filter(|_| self.asks_witness())?.deadline()
+    }
+
     fn asks_witness(&self) -> bool {
         self.modules.values().any(Module::asks_witness)
     }
@@ -32,8 +36,8 @@ impl Node {
 
     /// Asks the witness for a sign of life, if that is due.
     pub(super) fn look_at_witness(&mut self, now: Instant, out: &mut Out<Effect>) {
+        // The monitor outlives its modules: the witness ignores questions with numbers it has seen.
         if !self.asks_witness() {
-            self.witness = None;
             return;
         }
         let incarnation = self.incarnation;
