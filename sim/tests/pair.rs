@@ -595,3 +595,13 @@ fn what_needs_a_stop_is_refused_while_the_module_runs() {
     });
     assert_eq!(w.refusals(mark).len(), 1, "promises between the nodes have one length");
 }
+
+#[test]
+fn failover_on_ends_the_wait_if_a_witness_knows_the_copy_to_be_the_newest() {
+    for (policy, end) in [(Policy::Lease, "b ALONE Ready"), (Policy::None, "b WAIT")] {
+        let mut pair = TestCluster::pair(mirror(policy));
+        pair.play("ask = 'b', do = 'failover off'\nafter = '1s', power_cut = 'a'");
+        pair.play("after = '15s', expect = 'b WAIT'\nask = 'b', do = 'failover on'");
+        pair.play(&format!("after = '15s', expect = '{end}'"));
+    }
+}

@@ -62,7 +62,7 @@ pub(crate) fn wait(
         WaitReason::NeverStarted => (w::never_started(l, node), w::start_or_choose(l)),
         WaitReason::PeerNotReady => (w::peer_not_ready(l, node), w::look_at_other(l)),
         WaitReason::HalfCopied => (w::half_copied(l, node), w::start_other(l)),
-        WaitReason::FailoverOff => (w::failover_off(l, node), w::start_other(l)),
+        WaitReason::FailoverOff => (w::failover_off(l, node), w::start_or_allow(l, node)),
         WaitReason::NoQuorum => (w::no_quorum(l, node), w::repair_network(l, node)),
         WaitReason::LeaseHeld(id) => {
             let holder = picture.nodes.get(usize::from(id.0));

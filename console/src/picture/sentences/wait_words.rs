@@ -167,4 +167,13 @@ words! {
         "Réparez ce que cette règle contrôle ; le serveur reprend alors de lui-même."
         "Reparieren Sie, was diese Regel prüft; dann macht der Server von selbst weiter."
         "Repare lo que comprueba esa regla; el servidor continuará por sí solo.";
+    start_or_allow(node)
+        "Bring the other server back. Or end the maintenance, which switches the takeover on: \
+         with a witness, {node} then takes over and nothing is lost."
+        "Rétablissez l’autre serveur. Ou terminez la maintenance, ce qui réactive la reprise : \
+         avec un témoin, {node} prend alors le relais sans perte."
+        "Bringen Sie den anderen Server zurück. Oder beenden Sie die Wartung, was die Übernahme \
+         einschaltet: mit einem Zeugen übernimmt {node} dann ohne Verlust."
+        "Recupere el otro servidor. O termine el mantenimiento, lo que activa el relevo: con un \
+         testigo, {node} lo toma entonces sin pérdidas.";
 }

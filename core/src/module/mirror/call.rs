@@ -63,7 +63,11 @@ impl Mirror {
         match told {
             ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
-            ChecksRequest::Failover(on) => self.settings.failover = on,
+            ChecksRequest::Failover(on) => {
+                // From here on it looks for its role like a node that has just started.
+                self.search.failover_off &= !on;
+                self.settings.failover = on;
+            }
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
     }
