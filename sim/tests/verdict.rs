@@ -67,6 +67,7 @@ fn heartbeats_speak_for_a_node_that_cannot_be_asked() {
         for hosts in [&[A, B][..], &[A], &[B]] {
             let found = assert_verdict!(verdict(&pair, hosts), Protected, Cause::PairReady { .. });
             let unasked = matches!(found.advice.first(), Some(VerdictAdvice::Unasked { .. }));
+            assert_eq!(found.advice.contains(&VerdictAdvice::Unwatched), hosts.contains(&A));
             assert_eq!(unasked, hosts.len() == 1);
             assert_eq!(found.advice.contains(&VerdictAdvice::NoWitness), policy != Policy::Lease);
             assert_verdict!(verdict(&off, hosts), Unprotected, Cause::FailoverOff { .. });
@@ -96,7 +97,7 @@ fn a_pair_with_a_dead_node_is_not_protected_while_the_time_out_runs() {
         pair.play(&format!("power_cut = '{dead}'\nafter = '4s', expect = '{unchanged}'"));
         let found = verdict(&pair, &[left]);
         assert!(matches!(found.cause, Cause::Overdue { .. }), "{found:?}");
-        assert_eq!((found.protection, found.advice), (protection, vec![VerdictAdvice::NoWitness]));
+        assert_eq!((found.protection, &found.advice[0]), (protection, &VerdictAdvice::NoWitness));
     }
 }
 

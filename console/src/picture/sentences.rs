@@ -95,6 +95,7 @@ pub(crate) fn advice(l: Language, advice: &VerdictAdvice) -> String {
         VerdictAdvice::NetworkDown { network } => words::network_down(l, network),
         VerdictAdvice::ChecksOff { node } => words::checks_off(l, node),
         VerdictAdvice::KeptAside { node, place } => words::kept_aside(l, node, place),
+        VerdictAdvice::Unwatched => words::unwatched(l),
         VerdictAdvice::NoWitness => words::no_witness(l),
     }
 }

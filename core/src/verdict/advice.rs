@@ -24,7 +24,12 @@ pub enum VerdictAdvice {
     KeptAside { node: String, place: String },
     /// A cut network can make both nodes run.
     NoWitness,
+    /// No checker would notice the end of the application.
+    Unwatched,
 }
+
+/// Classes of resources that tell of the application, not of its machine or its network.
+const APPLICATION_CLASSES: [&str; 3] = ["proc", "tcp", "custom"];
 
 /// The most urgent first.
 pub(super) fn gather(verdict: &Verdict, members: &[Member<'_>]) -> Vec<VerdictAdvice> {
@@ -48,6 +53,10 @@ pub(super) fn gather(verdict: &Verdict, members: &[Member<'_>]) -> Vec<VerdictAd
                 let resource = resource.name.to_string();
                 advice.push(VerdictAdvice::ResourceDown { node: node(), resource });
             }
+        }
+        let mut classes = status.checks.resources.iter().map(|resource| resource.name.class());
+        if member.serves() && !classes.any(|class| APPLICATION_CLASSES.contains(&class)) {
+            advice.push(VerdictAdvice::Unwatched);
         }
         let links = status.peers.iter().filter(|peer| peer.alive).flat_map(|peer| &peer.links);
         for (_, network, _) in links.filter(|(.., up)| !up) {

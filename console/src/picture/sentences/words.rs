@@ -125,4 +125,10 @@ words! {
         "Es gibt keinen Zeugen: Bei einem getrennten Kabel kann die Anwendung auf beiden Servern \
          laufen."
         "No hay testigo: un cable cortado puede hacer que ambos servidores ejecuten la aplicación.";
+    unwatched()
+        "No check is set up for the application itself: Havre notices only failed servers."
+        "Aucun contrôle ne porte sur l’application elle-même : Havre ne remarque que les pannes \
+         de serveur."
+        "Die Anwendung selbst wird nicht geprüft: Havre bemerkt nur ausgefallene Server."
+        "La aplicación en sí no se comprueba: Havre solo detecta fallos de servidores.";
 }
