@@ -129,11 +129,11 @@ impl Cutter<'_> {
     fn struck(&mut self, mark: &TimelineMark, cause: IncidentCause) {
         let (is_whole, name) = (self.is_whole(), self.evidence.name(mark.node).to_owned());
         let runs = self.doing[mark.node].runs();
+        let present = self.doing.iter().filter(|doing| **doing != NodeActivity::Silent).count();
+        let was_timed = self.evidence.timeout_ms > 0 && present > 1;
         let precision = match cause {
             IncidentCause::Ordered { .. } => WaitPrecision::Measured,
-            IncidentCause::Silent | IncidentCause::Failed if self.evidence.timeout_ms > 0 => {
-                WaitPrecision::About
-            }
+            IncidentCause::Silent | IncidentCause::Failed if was_timed => WaitPrecision::About,
             _ => WaitPrecision::AtLeast,
         };
         if let Some(open) = self.incidents.last_mut().filter(|last| last.ended_ms.is_none()) {

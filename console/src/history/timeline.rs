@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
         self.mark(at_ms, node, MarkKind::Logs(place));
         match kind {
             EventKind::StateChanged { .. } if self.restarts_next(node, place) => {
-                self.restarted(at_ms, node);
+                self.restarted(place);
             }
             EventKind::RemoteChanged { to } if self.evidence.is_pair => {
                 let other = 1 - node;
@@ -177,16 +177,23 @@ impl<'a> Reader<'a> {
     }
 
     /// When all nodes lose power, none notes the silence of the others.
-    fn restarted(&mut self, at_ms: u64, node: usize) {
+    fn restarted(&mut self, place: usize) {
+        let StoryEntry { at_ms, node, .. } = self.evidence.events[place];
         self.mark(at_ms, node, MarkKind::Restarts);
-        if self.silent.contains(&node) || self.last[node].1 >= NodeActivity::Stopped {
-            return;
-        }
+        let was_away = self.silent.contains(&node);
+        let was_in_service = !was_away && self.last[node].1 < NodeActivity::Stopped;
         let echo = self.evidence.timeout_ms + ECHO_MS;
         for other in 0..self.last.len() {
             let lives = self.logs(other, at_ms.saturating_sub(echo)..at_ms + echo);
-            if !lives && !self.silent.contains(&other) {
+            if lives || self.silent.contains(&other) {
+                continue;
+            }
+            if was_in_service {
                 self.becomes(at_ms, other, NodeActivity::Unknown);
+            } else if was_away && self.restarts_next(other, place) {
+                // It died while this node was away.
+                self.silent.insert(other);
+                self.mark(at_ms, other, MarkKind::Becomes(NodeActivity::Silent));
             }
         }
     }

@@ -192,3 +192,14 @@ fn a_swap_that_seems_to_follow_the_stop_of_the_primary_is_still_its_cause() {
         "Move, ordered by anna; b took over. Users waited 2 s. No acknowledged change was lost.",
     ]);
 }
+
+#[test]
+fn the_death_of_the_last_node_is_an_incident_although_nobody_saw_it() {
+    let logs = Logs::pair().misses(53, B).state(54, B, ALONE).boots(100, A);
+    let logs = logs.order(130, A, ModuleAction::Prim).state(131, A, ALONE).boots(200, B);
+    let all = cut(&logs.0, &timeline::marks(&logs.0));
+    let [_, second] = &all[..] else { panic!("{all:?}") };
+    assert_eq!(telling::headline(Language::En, second), "b failed; a took over");
+    assert_eq!((second.waited_ms, second.precision), (31_000, WaitPrecision::AtLeast));
+    assert_eq!(second.loss, Some(IncidentLoss::NotKnown));
+}
