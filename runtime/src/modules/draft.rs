@@ -7,13 +7,17 @@ use std::{
 };
 
 use havre_core::{
-    config::{cluster::ClusterConfig, error::Diagnostic},
+    config::{
+        cluster::ClusterConfig,
+        error::{ConfigErrors, Diagnostic, Severity},
+        module::ModuleConfig,
+    },
     ids::ModuleId,
 };
 
 use super::{
     ConfigurationPreview, EXPANDED, EarlierConfiguration, ModuleError, ModuleFolders, check_name,
-    choose_id, failed, numbered,
+    choose_id, configuration_of, failed, fit, numbered, text_of,
 };
 use crate::package::Package;
 
@@ -62,8 +66,36 @@ impl ModuleFolders {
         check_name(name)?;
         let _turn = PREVIEW.lock().unwrap_or_else(PoisonError::into_inner);
         let unpacked = self.unpack(".preview", package)?;
-        self.outlook_of(unpacked.path(), (name, id), cluster)
+        let preview = self.outlook_of(unpacked.path(), (name, id), cluster)?;
+        let Some(active) = self.active_named(name, cluster) else { return Ok(preview) };
+        let file = configuration_of(unpacked.path());
+        let missing =
+            missing_directories((&file, &text_of(&file)?), &active.config, &preview.module.config);
+        if missing.is_empty() {
+            Ok(preview)
+        } else {
+            Err(ModuleError::Config(ConfigErrors(missing)))
+        }
     }
+}
+
+/// A misspelt directory would stop the application and keep it from starting again. Those that are
+/// replicated now are not looked at: they are this daemon's own mounts.
+fn missing_directories(
+    source: (&Path, &str),
+    old: &ModuleConfig,
+    new: &ModuleConfig,
+) -> Vec<Diagnostic> {
+    fn directories(config: &ModuleConfig) -> impl Iterator<Item = &Path> {
+        config.rfs.iter().flat_map(|rfs| &rfs.directories).map(|one| one.dir.as_path())
+    }
+    let added = directories(new).filter(|dir| !directories(old).any(|old| dir.starts_with(old)));
+    let finding = |dir: &Path| {
+        let message = format!("there is no directory {} on this node", dir.display());
+        let remedy = "correct the name, or make it on both nodes first";
+        fit::finding(source, &dir.to_string_lossy(), Severity::Error, message, remedy)
+    };
+    added.filter(|dir| !dir.is_dir()).map(finding).collect()
 }
 
 impl EarlierConfiguration {

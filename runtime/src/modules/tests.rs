@@ -318,3 +318,18 @@ fn what_is_staged_is_applied_or_forgotten_as_a_whole() {
     assert!(modules.stage("db", 9, &wrong, &cluster()).is_err());
     assert!(modules.stage("../x", 9, &package, &cluster()).is_err());
 }
+
+#[test]
+fn an_editor_is_kept_from_replicating_a_directory_that_does_not_exist() {
+    let (state, data) = (tempfile::tempdir().expect("a directory"), folder(GOOD));
+    let modules = ModuleFolders::of(state.path());
+    let id = modules.install("db", data.path(), None, &cluster()).expect("installs").id;
+    modules.apply("db", &cluster()).expect("applies");
+    let preview = |name: &str| {
+        let rfs = format!("<rfs><replicated dir=\"{}\"/></rfs>", data.path().join(name).display());
+        let package = Package::of_folder(folder(&GOOD.replace("<user/>", &rfs)).path());
+        modules.preview(("db", id), &package.expect("packs"), &cluster()).map(drop)
+    };
+    preview("bin").expect("it exists");
+    assert!(preview("bni").expect_err("misspelt").to_string().contains("there is no directory"));
+}
