@@ -101,7 +101,7 @@ on("DOMContentLoaded", () => {
   on("havre:answered", refresh);
   on("submit", ({ target: form }) => {
     if (!form.dataset.continue) return;
-    form.ticket.value = tickets[form.dataset.continue] ?? "";
+    form.ticket.value = tickets[form.dataset.continue] ?? form.ticket.value;
     form.to.value = location.pathname + location.search;
     form.draft.value = draft();
   });

@@ -61,7 +61,7 @@ pub(crate) struct AccessState {
 pub(crate) struct SessionNews {
     locked: bool,
     /// For going on at each other node.
-    tickets: BTreeMap<String, String>,
+    pub(crate) tickets: BTreeMap<String, String>,
 }
 
 pub(crate) fn routes(table: &mut RouteTable) {

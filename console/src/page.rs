@@ -125,6 +125,9 @@ fn strip(visit: &Visit) -> Markup {
 /// Comes with every page: when it is needed, nobody is there to send it.
 fn lost(visit: &Visit) -> Markup {
     let (l, console) = (visit.language, &visit.console);
+    // One is enough until the first event brings them all.
+    let first = access::news(visit).and_then(|mut news| news.tickets.pop_first());
+    let ticket = |node: &str| first.as_ref().filter(|(to, _)| to == node).map(|(_, text)| text);
     html! {
         div #lost .stacked role="alert" hidden {
             section.verdict.off {
@@ -138,7 +141,8 @@ fn lost(visit: &Visit) -> Markup {
                 @for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
                     @let action = access::url_of(console, node) + "/continue";
                     form method="post" action=(action) data-continue=(node) {
-                        @for name in ["ticket", "to", "draft"] { input type="hidden" name=(name); }
+                        input type="hidden" name="ticket" value=[ticket(node)];
+                        @for name in ["to", "draft"] { input type="hidden" name=(name); }
                         button.main { (words::go_on_at(l, node)) }
                     }
                 }
