@@ -11,7 +11,10 @@ use havre_core::verdict::{Protection, VerdictCause};
 use maud::{Markup, html};
 
 use crate::{
-    application::action::{ActionKind, ActionOffer},
+    application::{
+        action::{ActionKind, ActionOffer},
+        maintenance,
+    },
     history,
     page::{
         self, Screen,
@@ -45,6 +48,7 @@ async fn overview(visit: Visit) -> Markup {
                     div.head { h2 { (module.name) } (card::addresses(l, module)) }
                     @if cards.len() > 1 { (verdict(l, &picture, module)) }
                     (card::servers(l, &picture, module))
+                    (maintenance::notice(&visit, &module.name))
                     (next_steps(&visit, &picture, module))
                     (incident.unwrap_or_default())
                 }

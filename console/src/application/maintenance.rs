@@ -62,6 +62,14 @@ fn switched_off(status: &ModuleStatus) -> BTreeSet<MaintenanceSwitch> {
     all.into_iter().filter(|(_, on)| !on).map(|(switch, _)| switch).collect()
 }
 
+/// When the module's maintenance ends, if there is one.
+pub(crate) fn notice(visit: &Visit, module: &str) -> Markup {
+    let pauses = visit.console.shared.under::<Pause>(&key(module, ""));
+    let last = pauses.values().map(|pause| pause.until_ms).max().filter(|ms| *ms > now_ms());
+    let until = |ms| html! { (words::paused_until(visit.language, module)) " " (moment(ms)) };
+    last.map(|ms| fact(Tone::Warn, until(ms))).unwrap_or_default()
+}
+
 pub(super) fn section(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
     let (l, name, may) = (visit.language, &module.name, visit.may(AccountRole::Control));
     let path = format!("/modules/{name}/maintenance");
@@ -146,7 +154,15 @@ pub(super) async fn end(visit: Visit, Path(name): Path<String>) -> FormResult {
     let (l, picture) = (visit.language, visit.console.picture());
     let module = picture.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
     for node in &module.members {
-        let Some(switches) = picture.status(node, &name).map(switched_off) else { continue };
+        let Some(switches) = picture.status(node, &name).map(switched_off) else {
+            // A silent node ends it when it is back.
+            let (shared, key) = (&visit.console.shared, key(&name, node));
+            if let Some(pause) = shared.get::<Pause>(&key) {
+                let due = shared.set(&key, &Pause { until_ms: 0, ..pause }).await;
+                due.map_err(|error| words::not_done(l, node, error))?;
+            }
+            continue;
+        };
         let pause = Pause { module: name.clone(), node: node.clone(), switches, until_ms: 0 };
         let ended = pause.end(&visit.console, &visit.caller().0).await;
         ended.map_err(|error| words::not_done(l, node, error))?;
