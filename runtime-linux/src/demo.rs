@@ -216,19 +216,21 @@ pub fn read_back(pair: &LaboratoryPair, application: &Application) -> Result<Vec
 /// Says how to enter the machines of the nodes and of the clients, and leaves everything running
 /// until the user has seen enough. `words`: what to ask a node.
 fn keep(cluster: &mut Cluster, words: &str, clients: Option<&str>, directory: &Path) -> Result<()> {
-    let program = std::env::current_exe()?;
-    for node in 0..cluster.nodes() {
-        let machine = cluster.lab().machine(node);
-        let Some(first) = machine.first_process() else { continue };
-        println!(
-            "  {}: nsenter -n -m -p -t {first} {} --state-dir {} {words}",
-            machine.name(),
-            program.display(),
-            cluster.state_dir(node).display()
-        );
-    }
+    (0..cluster.nodes()).try_for_each(|node| say_how_to_enter(cluster, node, words))?;
     clients.iter().for_each(|line| println!("  {line}"));
     say(&format!("files are in {}", directory.display()));
     console::offer(cluster)?;
     console::switch_power(cluster)
+}
+
+fn say_how_to_enter(cluster: &Cluster, node: usize, words: &str) -> Result<()> {
+    let machine = cluster.lab().machine(node);
+    let Some(first) = machine.first_process() else { return Ok(()) };
+    println!(
+        "  {}: nsenter -n -m -p -t {first} {} --state-dir {} {words}",
+        machine.name(),
+        std::env::current_exe()?.display(),
+        cluster.state_dir(node).display()
+    );
+    Ok(())
 }

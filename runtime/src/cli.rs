@@ -298,7 +298,7 @@ pub struct DemoArgs {
     /// Show three nodes that share an address instead of a pair.
     #[arg(long)]
     pub farm: bool,
-    /// Leave the cluster running.
+    /// Leave the cluster running, and print address and password of its console.
     #[arg(long)]
     pub keep: bool,
     /// Run the bundled application even if PostgreSQL (nginx, with --farm) is installed.

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 use havre_runtime::daemon::CONSOLE_PORT_DEFAULT;
 
-use super::say;
+use super::{say, say_how_to_enter};
 use crate::lab::{ClientNamespace, cluster::Cluster};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
@@ -79,6 +79,7 @@ pub(super) fn switch_power(cluster: &mut Cluster) -> Result<()> {
             Some(number) => {
                 cluster.revive(number - 1)?;
                 say(&format!("node{number} is on"));
+                say_how_to_enter(cluster, number - 1, "state")?;
             }
         }
     }

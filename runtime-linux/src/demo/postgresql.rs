@@ -132,7 +132,7 @@ impl PostgreSql {
         pair.cluster
             .lab()
             .as_client(|| output(&mut compare))
-            .context("tables or indexes are damaged")?;
+            .context("the check of tables and indexes failed")?;
         let primary = pair.primary().context("exactly one node should be primary")?;
         for node in [1 - primary, primary] {
             pair.order(node, ModuleOrder::Stop)?;
