@@ -12,6 +12,7 @@ mod console_servers;
 mod console_settings;
 mod console_setup;
 mod console_support;
+mod console_verdict;
 mod farm_filter;
 mod farm_nodes;
 mod farm_share;
