@@ -55,7 +55,15 @@ impl<'a> OpenChoice<'a> {
     fn of(picture: &'a ClusterPicture, name: &str) -> Option<Self> {
         let module = picture.module(name)?;
         let [one, other] = &module.members[..] else { return None };
-        let copies = [one, other].map(|node| (node.as_str(), picture.status(node, name)));
+        let hears =
+            |node: &str| Some(picture.status(node, name)?.peers.iter().any(|peer| peer.alive));
+        let confirmed = |node: &str| Some(picture.node(node)?.current()?.confirmed);
+        let copies = [(one, other), (other, one)].map(|(node, peer)| {
+            // For some seconds the picture keeps the last word of a node that has died.
+            let died = (hears(node), hears(peer)) == (Some(true), Some(false))
+                && confirmed(node) < confirmed(peer);
+            (node.as_str(), picture.status(node, name).filter(|_| !died))
+        });
         Some(Self { module: &module.name, kind: module.verdict.choice?, copies })
     }
 
