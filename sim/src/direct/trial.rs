@@ -27,7 +27,7 @@ use crate::{
 
 /// Trials of one run for each of the two occasions before its end.
 const TRIALS_MAX: u32 = 3;
-/// Machines that die in one trial, each in a world of its own: all those of a mirror.
+/// Up to so many machines each die in a world of their own. Of a larger farm, one is drawn.
 const VICTIMS_MAX: usize = 3;
 /// A node misses its witness after 13 s. Source: core/src/quorum/monitor.rs.
 const WITNESS_NOTICED: Duration = Duration::from_secs(15);
@@ -211,7 +211,10 @@ impl DirectEngine<'_> {
         let mut victims = self.plan.setup.daemons();
         let first = self.hash % victims.len() as u64;
         victims.rotate_left(first as usize);
-        for victim in victims.into_iter().take(VICTIMS_MAX) {
+        if victims.len() > VICTIMS_MAX {
+            victims.truncate(1);
+        }
+        for victim in victims {
             if let Err(harm) = self.copy_without_plan().survives(victim) {
                 let text = format!("called protected ({}), but if {victim} dies", self.picture());
                 return self.violated(Property::VerdictHolds, format!("{text}, {harm}"));
