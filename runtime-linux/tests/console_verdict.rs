@@ -217,7 +217,7 @@ fn a_first_old_or_half_copy_can_be_chosen_and_catching_up_shows_its_progress() {
     choose(&page, "node2", "node2");
     page.wait_for_verdict("protected");
 
-    // In place: a file that the other node lacks is a single step of progress, however large.
+    // In place: the cap on the speed acts between items, and a new file is a single one.
     let archive = directory.path().join("data/archive");
     let fall_behind = |pair: &LaboratoryPair, word: &str, mib: u32| {
         stop(pair, 0);

@@ -81,8 +81,7 @@ fn statement(l: Language, picture: &ClusterPicture, node: &NodePicture) -> Marku
 }
 
 fn copying(l: Language, module: &str, progress: ResyncProgress) -> Markup {
-    let ResyncProgress { bytes_done, bytes_total, elapsed, .. } = progress;
-    let speed = l.bytes(bytes_done / elapsed.as_secs().max(1));
-    let total = l.bytes(bytes_total.max(bytes_done));
-    fact(Tone::Warn, words::copying(l, module, l.bytes(bytes_done), total, speed))
+    let ResyncProgress { bytes_copied, elapsed, .. } = progress;
+    let speed = l.bytes(bytes_copied / elapsed.as_secs().max(1));
+    fact(Tone::Warn, words::copying(l, module, l.bytes(bytes_copied), speed))
 }

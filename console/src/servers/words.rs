@@ -92,11 +92,11 @@ crate::words::words! {
         "Nothing: it does not answer" "Rien : il ne répond pas"
         "Nichts: er antwortet nicht" "Nada: no responde";
     last_answer() "Last answer:" "Dernière réponse :" "Letzte Antwort:" "Última respuesta:";
-    copying(module, done, total, speed)
-        "{module} is being copied: {done} of about {total}, at {speed}/s"
-        "Copie de {module} : {done} sur environ {total}, à {speed}/s"
-        "{module} wird kopiert: {done} von etwa {total}, mit {speed}/s"
-        "Copiando {module}: {done} de unos {total}, a {speed}/s";
+    copying(module, sent, speed)
+        "{module} is being copied: {sent} sent, at {speed}/s"
+        "Copie de {module} : {sent} envoyés, à {speed}/s"
+        "{module} wird kopiert: {sent} gesendet, mit {speed}/s"
+        "Copiando {module}: {sent} enviados, a {speed}/s";
     runs_apart(module)
         "{module} runs here without the other server since:"
         "{module} fonctionne ici sans l’autre serveur depuis :"

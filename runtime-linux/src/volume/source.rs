@@ -23,6 +23,7 @@ use havre_core::{
             SourceConfig, SourceInput, SourceMode, SourceOrder, SourceRequest, SourceRequestKind,
             TICKETS_MAX,
         },
+        stream::ToTarget,
     },
     rng::Rng,
     time::Instant,
@@ -51,6 +52,7 @@ mod copying;
 mod crossing;
 mod flushing;
 mod intake;
+mod meter;
 mod mounts;
 mod peer;
 mod shipping;
@@ -423,7 +425,10 @@ impl SourceDataPath {
             SourceAction::Ship { ticket, seq, sync } => self.ship(ticket, seq, sync),
             SourceAction::Complete { ticket, verdict } => self.complete(ticket, verdict),
             SourceAction::SyncAll => self.sync_all(),
-            SourceAction::Send(message) => {
+            SourceAction::Send(mut message) => {
+                if let ToTarget::Progress(counted) = &mut message {
+                    *counted = self.copying.progress(*counted);
+                }
                 self.shipping.send(&message, &mut self.peer);
             }
             SourceAction::ShipItem { item, seq } => self.ship_item(item, seq),
@@ -436,6 +441,9 @@ impl SourceDataPath {
             SourceAction::CopyItem { item } => self.copy_item(item),
             SourceAction::Enumerate { restart } => self.copying.enumerate(restart),
             SourceAction::Disconnect => self.peer.disconnect(),
+            SourceAction::News(VolumeNews::Progress(counted)) => {
+                self.news.push(VolumeNews::Progress(self.copying.progress(counted)));
+            }
             SourceAction::News(news) => {
                 if matches!(news, VolumeNews::CaughtUp { .. }) {
                     self.table.void_hints();

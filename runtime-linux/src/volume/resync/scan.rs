@@ -235,11 +235,25 @@ pub(super) fn data_end(file: BorrowedFd<'_>, offset: u64, size: u64) -> io::Resu
 pub struct CopyWalk {
     directories: Vec<Location>,
     ready: Vec<MarkedItem>,
+    /// Of the files met so far.
+    bytes: u64,
 }
 
 impl CopyWalk {
     pub fn new(places: &ReplicatedDirectories) -> Self {
-        Self { directories: places.tops().rev().collect(), ready: Vec::new() }
+        Self { directories: places.tops().rev().collect(), ..Self::default() }
+    }
+
+    /// Bytes of all files; of very many, those that two seconds find. The copy waits for this.
+    pub fn size(places: &mut ReplicatedDirectories) -> u64 {
+        let (mut walk, begun) = (Self::new(places), std::time::Instant::now());
+        while let Some(directory) = walk.directories.pop().filter(|_| begun.elapsed().as_secs() < 2)
+        {
+            // The copy itself reports what cannot be read.
+            let _ = walk.visit(places, &directory);
+            walk.ready.clear();
+        }
+        walk.bytes
     }
 
     /// The next items, at most `count`; none at the end.
@@ -281,6 +295,7 @@ impl CopyWalk {
             } else if kind == FileType::RegularFile {
                 let stat = rustix::fs::statat(&*dir, &name, AtFlags::SYMLINK_NOFOLLOW);
                 let Ok(stat) = stat else { continue };
+                self.bytes = self.bytes.saturating_add(size_of(&stat));
                 if is_sparse(&stat) {
                     self.ready.push(MarkedItem::File { file: place });
                     continue;

@@ -13,13 +13,16 @@ use std::{
     },
 };
 
-use havre_core::replication::{
-    intent::MarkId,
-    item::{MarkedItem, ResyncStep, StepAnswer},
-    source::{ENUMERATE_MAX, ResyncInput, SourceInput},
+use havre_core::{
+    replication::{
+        intent::MarkId,
+        item::{MarkedItem, ResyncStep, StepAnswer},
+        source::{ENUMERATE_MAX, ResyncInput, SourceInput},
+    },
+    status::ResyncProgress,
 };
 
-use super::SourceDataPath;
+use super::{SourceDataPath, meter::CopyMeter};
 use crate::{
     volume::{
         helper::HelperThread,
@@ -41,6 +44,7 @@ pub(in crate::volume) enum CopyingReport {
     Done { item: MarkId, tally: CopyTally },
     Failed { error: String },
     Items { items: Vec<MarkedItem>, last: bool },
+    Measured { size: u64 },
 }
 
 /// Channels of one round: from its first item until it is cancelled.
@@ -50,13 +54,21 @@ struct CopyingRound {
     answers: Sender<StepAnswer>,
     incoming: Arc<Mutex<Receiver<StepAnswer>>>,
     hinted: bool,
+    meter: CopyMeter,
 }
 
 impl CopyingRound {
     fn new() -> Self {
         let (sender, steps) = sync_channel(STEPS_MAX);
         let (answers, incoming) = channel();
-        Self { steps, sender, answers, incoming: Arc::new(Mutex::new(incoming)), hinted: false }
+        Self {
+            steps,
+            sender,
+            answers,
+            incoming: Arc::new(Mutex::new(incoming)),
+            hinted: false,
+            meter: CopyMeter::default(),
+        }
     }
 }
 
@@ -114,6 +126,10 @@ impl ItemCopying {
         self.ready.clear();
     }
 
+    pub(super) fn progress(&self, counted: ResyncProgress) -> ResyncProgress {
+        self.round.meter.corrected(counted)
+    }
+
     /// Hands the target's answer to the thread.
     pub(super) fn answer(&self, answer: StepAnswer) {
         // A thread that has ended its round wants no answer.
@@ -159,9 +175,14 @@ impl ItemCopying {
     pub(super) fn enumerate(&mut self, restart: bool) {
         let (copier, walk) = (Arc::clone(&self.copier), Arc::clone(&self.walk));
         let sender = self.round.sender.clone();
+        let measures = restart && !self.round.hinted;
         self.helper.run(move |_| {
             let mut copier = copier.lock().unwrap_or_else(PoisonError::into_inner);
             let mut walk = walk.lock().unwrap_or_else(PoisonError::into_inner);
+            if measures {
+                let _ =
+                    sender.send(CopyingReport::Measured { size: CopyWalk::size(copier.places()) });
+            }
             if restart {
                 *walk = CopyWalk::new(copier.places());
             }
@@ -196,14 +217,19 @@ impl SourceDataPath {
         let input = match report {
             CopyingReport::Step { item, body, payload } => {
                 let bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+                self.copying.round.meter.unfinished += u64::from(bytes);
                 self.copying.ready.entry(item).or_default().push_back((body, payload));
                 ResyncInput::Step { item, bytes }
             }
-            CopyingReport::Done { item, tally } => ResyncInput::Done {
-                item,
-                bytes_compared: tally.compared,
-                bytes_copied: tally.copied,
-            },
+            CopyingReport::Done { item, tally } => {
+                self.copying.round.meter.unfinished = 0;
+                ResyncInput::Done {
+                    item,
+                    bytes_compared: tally.compared,
+                    bytes_copied: tally.copied,
+                }
+            }
+            CopyingReport::Measured { size } => return self.copying.round.meter.size = Some(size),
             CopyingReport::Failed { error } => ResyncInput::Failed { error },
             CopyingReport::Items { items, last } => {
                 let items = items.into_iter().map(|item| self.table.id(item)).collect();
