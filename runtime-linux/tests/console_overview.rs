@@ -111,7 +111,7 @@ fn actions_ask_first_say_why_not_and_are_on_record() {
     page.click("text=Start on node2");
     act("stop-all");
     page.wait_for("text=Start on all servers");
-    page.wait_for_text("anna, from");
+    page.wait_for_text("ordered by anna");
     page.inspect("1-overview-stopped");
     page.click("text=Start on all servers");
     page.wait_for_verdict("protected");

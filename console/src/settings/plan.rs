@@ -60,7 +60,7 @@ impl ChangePlan {
             let stored = StoredSettings::read(folders, module)?;
             let package = draft.edit.package((folders, module), stored.package.clone())?;
             let (mut findings, changes, needs_stop, members) =
-                match folders.preview((module, stored.id), &package, cluster) {
+                match folders.preview_change((module, stored.id), &package, cluster) {
                     Ok(preview) => {
                         let config = preview.module.config;
                         // Any node could run a light module; it stays on those that do.

@@ -17,9 +17,9 @@ use havre_core::{
 
 use super::{
     ConfigurationPreview, EXPANDED, EarlierConfiguration, ModuleError, ModuleFolders, check_name,
-    choose_id, configuration_of, failed, fit, numbered, text_of,
+    choose_id, failed, fit, numbered,
 };
-use crate::package::Package;
+use crate::package::{CONFIGURATION, Package};
 
 /// Previews share one temporary folder, so that crashes leave no more than one behind.
 static PREVIEW: Mutex<()> = Mutex::new(());
@@ -66,11 +66,25 @@ impl ModuleFolders {
         check_name(name)?;
         let _turn = PREVIEW.lock().unwrap_or_else(PoisonError::into_inner);
         let unpacked = self.unpack(".preview", package)?;
-        let preview = self.outlook_of(unpacked.path(), (name, id), cluster)?;
+        self.outlook_of(unpacked.path(), (name, id), cluster)
+    }
+
+    /// As [`preview`](Self::preview), for a change of the active module of that name.
+    ///
+    /// # Errors
+    /// It could not be applied here, or names a new directory that does not exist.
+    pub fn preview_change(
+        &self,
+        (name, id): (&str, ModuleId),
+        package: &Package,
+        cluster: &ClusterConfig,
+    ) -> Result<ConfigurationPreview, ModuleError> {
+        let preview = self.preview((name, id), package, cluster)?;
         let Some(active) = self.active_named(name, cluster) else { return Ok(preview) };
-        let file = configuration_of(unpacked.path());
-        let missing =
-            missing_directories((&file, &text_of(&file)?), &active.config, &preview.module.config);
+        let text =
+            package.files.get(CONFIGURATION).map(|file| String::from_utf8_lossy(&file.bytes));
+        let source = (Path::new(CONFIGURATION), text.as_deref().unwrap_or_default());
+        let missing = missing_directories(source, &active.config, &preview.module.config);
         if missing.is_empty() {
             Ok(preview)
         } else {
