@@ -140,6 +140,7 @@ fn a_split_brain_is_never_green_and_ends_with_the_chosen_data() {
     };
     split("<b>first");
     page.inspect("1-overview-runs-twice");
+    assert!(!page.text().contains("Data up to date"));
     open_choice(&page, pair, 0, "diverged");
     assert_eq!(page.text().matches("<b>first").count(), 2, "{}", page.text());
     choose(&page, "node2", "node1");

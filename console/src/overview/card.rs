@@ -3,7 +3,7 @@
 
 use havre_core::{
     status::{DrainState, FarmStatus, ModuleStatus, Phase, State},
-    verdict::{Protection, VerdictCause},
+    verdict::{DataChoice, Protection, VerdictCause},
 };
 use maud::{Markup, html};
 
@@ -91,7 +91,7 @@ fn server(l: Language, picture: &ClusterPicture, module: &ModulePicture, node: &
             h3 { (node) }
             div.role { (role) @if let Some((state, _)) = seen { " " span.tag { (state) } } }
             @match (status, seen) {
-                (Some(status), _) => (facts(l, picture, node, status)),
+                (Some(status), _) => (facts(l, picture, module, node, status)),
                 (None, Some(_)) => (fact(Tone::Off, words::only_heard(l))),
                 (None, None) if answers => {}
                 (None, None) => (fact(Tone::Off, words::power_or_network(l))),
@@ -105,7 +105,15 @@ fn has_data(status: &ModuleStatus) -> bool {
     replicated.unwrap_or(status.lineage.current.is_some())
 }
 
-fn facts(l: Language, picture: &ClusterPicture, node: &str, status: &ModuleStatus) -> Markup {
+fn facts(
+    l: Language,
+    picture: &ClusterPicture,
+    module: &ModulePicture,
+    node: &str,
+    status: &ModuleStatus,
+) -> Markup {
+    // After a split brain, each node takes its own copy for the newest.
+    let has_parted = module.verdict.choice == Some(DataChoice::Diverged);
     // A node that hears nobody cannot know whether the other went on without it.
     let is_sure = status.application || status.peers.iter().all(|peer| peer.alive);
     html! {
@@ -114,6 +122,7 @@ fn facts(l: Language, picture: &ClusterPicture, node: &str, status: &ModuleStatu
         }
         @match (has_data(status), status.up_to_date, is_sure) {
             (false, ..) => {}
+            _ if has_parted => (fact(Tone::Warn, words::parted(l))),
             (_, true, true) => (fact(Tone::Ok, words::up_to_date(l))),
             (_, true, false) => (fact(Tone::Off, words::may_be_old(l))),
             (_, false, _) => (fact(Tone::Warn, words::not_up_to_date(l))),

@@ -100,4 +100,9 @@ crate::words::words! {
         "Environ {percent} % comparés ; {sent} différaient et ont été envoyés"
         "Etwa {percent} % verglichen; {sent} wichen ab und wurden gesendet"
         "Cerca del {percent} % comparado; {sent} diferían y se han enviado";
+    parted()
+        "Data lack the other server’s changes"
+        "Il manque les modifications de l’autre serveur"
+        "Den Daten fehlen die Änderungen des anderen Servers"
+        "Faltan los cambios del otro servidor";
 }

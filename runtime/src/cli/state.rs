@@ -5,7 +5,7 @@ use std::{io::IsTerminal, process::ExitCode, time::Duration};
 use anyhow::Result;
 use clap::Args;
 use havre_core::{
-    status::{ModuleStatus, Phase, ResyncProgress, State, StateReason},
+    status::{ModuleStatus, Phase, ResyncProgress, State, StateReason, WaitReason},
     time::Instant,
 };
 
@@ -147,7 +147,8 @@ fn describe(
     colours: bool,
 ) {
     let state = paint(&format!("{} {}", module.state, module.phase), module.phase, colours);
-    let data = match (&module.farm, module.up_to_date) {
+    let is_behind = matches!(module.wait, Some(WaitReason::NotInSync | WaitReason::Diverged));
+    let data = match (&module.farm, module.up_to_date && !is_behind) {
         (Some(_), _) => "",
         (None, true) => ", data up to date",
         (None, false) => ", data not up to date",
@@ -291,7 +292,7 @@ pub(super) fn span(span: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use havre_core::status::{KeptAside, WaitReason};
+    use havre_core::status::KeptAside;
 
     use super::*;
     use crate::cli::samples::node_status;
