@@ -1,11 +1,17 @@
 //! The overview and the screen of an application, in a real browser against real daemons. The
 //! promises are those of docs/internals/console.md.
 
+use std::{
+    io::{Read, Write},
+    net::TcpListener,
+};
+
 use havre_core::{effect::ModuleOrder, status::State};
 use havre_linux::lab::{
     farm::{FarmSpec, LaboratoryFarm, WebServer},
-    pair::WITNESS,
+    pair::{PairSetup, PairSpec, WITNESS},
 };
+use havre_runtime::{admin::remote::ADMIN_PORT_DEFAULT, cluster::ClusterMembership};
 use serde_json::json;
 
 use crate::{
@@ -181,4 +187,44 @@ fn a_farm_shows_its_shares_and_a_server_is_emptied() {
     page.inspect("2-application-farm");
     page.click("text=Give node3 clients again");
     farm.wait_shared(&[0, 1, 2], LIMIT).expect("three nodes share again");
+}
+
+#[test]
+fn a_node_that_hangs_or_answers_half_is_not_believed_and_holds_no_page_up() {
+    let _turn = turn::take();
+    let patient = |spec: &mut PairSpec| spec.timeout = LIMIT / 2;
+    let without_witness = PairSetup { witness: false, ..PairSetup::default() };
+    let Some(mut site) = ConsoleSite::start_with(without_witness, patient) else { return };
+    let page = site.open(1, "/");
+    page.wait_for_verdict("protected");
+    let cluster = &mut site.pair.cluster;
+    cluster.freeze_daemon(0, true).expect("it runs");
+    page.wait_for_verdict("unknown");
+    page.wait_for_text("node1 has just stopped answering");
+    page.inspect("1-overview-overdue");
+
+    // In its place and with its certificate: a server whose answers end in the middle.
+    cluster.kill_daemon(0).expect("it runs");
+    let member = ClusterMembership::load(&cluster.state_dir(0)).expect("it has joined");
+    let tls = member.stream_security().expect("its certificate").server();
+    let bind = || TcpListener::bind(("0.0.0.0", ADMIN_PORT_DEFAULT));
+    let listener = cluster.lab().machine(0).in_network(bind).expect("the port is free");
+    std::thread::spawn(move || {
+        for socket in listener.incoming().map_while(Result::ok).take(1_000) {
+            let session = rustls::ServerConnection::new(tls.clone()).expect("TLS");
+            let mut stream = rustls::StreamOwned::new(session, socket);
+            let half = b"HTTP/1.1 200 OK\r\ncontent-length: 11\r\n\r\n{\"edition\":";
+            let _ = stream.read(&mut [0; 16_384]).and_then(|_| stream.write_all(half));
+        }
+    });
+    let why = "fetch('/api/v1/cluster').then(a => a.json()).then(all => all.nodes[0].silence)";
+    assert!(
+        comes_true(|| page.eval(why).to_string().contains("cannot be read")),
+        "{}",
+        page.eval(why)
+    );
+    for path in ["/history", "/servers", "/people", "/modules/demo/settings"] {
+        page.go(&site.url(1, path));
+        page.wait_for("#verdict:not([data-protection=protected])");
+    }
 }
