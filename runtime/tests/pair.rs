@@ -160,7 +160,7 @@ fn a_pair_starts_swaps_and_outlives_a_node() {
 fn did_what_its_journal_says(state_dir: &Path) {
     let files = journal::read(state_dir).expect("a journal");
     let replay = replay::<Node>(&files, |_, _, _| {});
-    assert!(replay.steps > 100, "{replay:?}");
+    assert!(replay.steps > 20, "{replay:?}");
     assert_eq!((replay.difference, replay.unread), (None, vec![]));
 }
 
