@@ -161,9 +161,16 @@ impl<'a> ActionOffer<'a> {
         {
             return Some(words::has_changed(l));
         }
+        // Only the primary can confirm that it has heard of the stop.
+        let is_mute = |node: &&String| self.picture.status(node, &self.module.name).is_none();
+        if self.kind == ActionKind::CopyAgain
+            && let Some(node) = self.module.members.iter().find(is_mute)
+        {
+            return Some(words::does_not_answer(l, node));
+        }
         // A secondary that is not stopped as well would take over.
         let is_unasked = |node: &&String| {
-            self.picture.status(node, &self.module.name).is_none()
+            is_mute(node)
                 && card::seen(self.picture, self.module, node).is_some_and(|s| s.0 != State::Stop)
         };
         let unasked = self.nodes().find(is_unasked).filter(|_| self.kind == ActionKind::StopAll);
@@ -240,7 +247,7 @@ impl<'a> ActionOffer<'a> {
         match self.kind {
             ActionKind::Move => format!("havre swap -m {name}"),
             ActionKind::Drain | ActionKind::Undrain => line(&format!("farm {word}")),
-            ActionKind::CopyAgain => format!("{}; {}", line(word), line("second --fullsync")),
+            ActionKind::CopyAgain => [word, "waitstop", "second --fullsync"].map(line).join("; "),
             _ => line(word),
         }
     }

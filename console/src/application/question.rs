@@ -8,7 +8,8 @@ use axum::{
     extract::{Path, Query},
     response::{IntoResponse, Response},
 };
-use havre_core::effect::ModuleOrder;
+use havre_core::{effect::ModuleOrder, status::State};
+use havre_runtime::daemon::STOP_TIMEOUT;
 use maud::html;
 use serde::Deserialize;
 
@@ -121,9 +122,11 @@ pub(super) async fn answered(
 }
 
 async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<String>) -> FormResult {
-    // A node carries out a start after the stop that is under way.
     let then = (kind == ActionKind::CopyAgain).then_some(ModuleOrder::Second { full_resync: true });
     for order in [kind.order()].into_iter().chain(then) {
+        if Some(order) == then && !have_stopped(&visit, &name, &nodes).await {
+            return Err(words::still_stopping(visit.language, nodes.join(", ")).into());
+        }
         let outcomes = orders::give(&visit.console, &visit.caller(), &name, order, &nodes).await;
         let refusals: Vec<String> = (outcomes.into_iter())
             .filter_map(|one| Some(words::not_done(visit.language, one.node, one.error?)))
@@ -133,4 +136,15 @@ async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<Stri
         }
     }
     Ok(FormAnswer::GoTo("/".to_owned()))
+}
+
+/// Waits until the primary has heard of the stop: an earlier start would only call the stop off.
+async fn have_stopped(visit: &Visit, name: &str, nodes: &[String]) -> bool {
+    let mut pictures = visit.console.pictures.subscribe();
+    let heard = pictures.wait_for(|picture| {
+        let statuses = picture.nodes.iter().filter_map(|node| picture.status(&node.name, name));
+        let mut peers = statuses.flat_map(|status| &status.peers);
+        peers.any(|peer| nodes.contains(&peer.name) && matches!(peer.state, Some((State::Stop, _))))
+    });
+    tokio::time::timeout(STOP_TIMEOUT, heard).await.is_ok()
 }

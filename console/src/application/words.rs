@@ -165,4 +165,11 @@ crate::words::words! {
         "Sur {node}, les contrôles ou le relais ont été désactivés sans limite."
         "Auf {node} wurden Prüfungen oder die Übernahme unbefristet abgeschaltet."
         "En {node} se han desactivado las comprobaciones o el relevo sin límite.";
+    still_stopping(node)
+        "The stop on {node} is not confirmed, so no copy has begun. See the overview."
+        "L’arrêt sur {node} n’est pas confirmé : aucune copie n’a commencé. Voyez la vue \
+         d’ensemble."
+        "Der Stopp auf {node} ist nicht bestätigt, daher hat keine Kopie begonnen. Siehe \
+         Übersicht."
+        "La parada en {node} no está confirmada: no ha empezado ninguna copia. Vea el resumen.";
 }
