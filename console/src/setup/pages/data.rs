@@ -20,7 +20,7 @@ static PROTECTING: Mutex<()> = Mutex::const_new(());
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct ChosenData {
+pub(super) struct KeptData {
     keep: String,
     typed: String,
 }
@@ -79,7 +79,7 @@ fn server(site: &SetupSite, node: &str, survey: &ServerSurvey) -> Markup {
 pub(super) async fn protect(
     visit: Visit,
     Query(draft): Query<DraftQuery>,
-    Form(ChosenData { keep, typed }): Form<ChosenData>,
+    Form(KeptData { keep, typed }): Form<KeptData>,
 ) -> FormResult {
     // A task of its own: a browser that goes away must not leave the work half done.
     let work = tokio::spawn(async move {
