@@ -247,7 +247,12 @@ impl<'a> ActionOffer<'a> {
         match self.kind {
             ActionKind::Move => format!("havre swap -m {name}"),
             ActionKind::Drain | ActionKind::Undrain => line(&format!("farm {word}")),
-            ActionKind::CopyAgain => [word, "waitstop", "second --fullsync"].map(line).join("; "),
+            ActionKind::CopyAgain => format!(
+                "{}; {}; sleep 1; {}",
+                line(word),
+                line("waitstop"),
+                line("second --fullsync")
+            ),
             _ => line(word),
         }
     }

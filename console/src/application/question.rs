@@ -28,6 +28,10 @@ use crate::{
     visit::Visit,
 };
 
+/// For a moment after it went on alone, a primary takes its secondary back on the earlier terms,
+/// without a full copy. Source: `FOLLOW_PERIOD` in core/src/module/mirror.rs.
+const ADMISSION_PAUSE: Duration = Duration::from_secs(1);
+
 #[derive(Deserialize)]
 pub(super) struct ActionQuery {
     /// A move may leave it out.
@@ -143,8 +147,11 @@ async fn have_stopped(visit: &Visit, name: &str, nodes: &[String]) -> bool {
     let mut pictures = visit.console.pictures.subscribe();
     let heard = pictures.wait_for(|picture| {
         let statuses = picture.nodes.iter().filter_map(|node| picture.status(&node.name, name));
-        let mut peers = statuses.flat_map(|status| &status.peers);
+        let alone = statuses.filter(|status| !status.lineage.peer_in_sync);
+        let mut peers = alone.flat_map(|status| &status.peers);
         peers.any(|peer| nodes.contains(&peer.name) && matches!(peer.state, Some((State::Stop, _))))
     });
-    tokio::time::timeout(STOP_TIMEOUT, heard).await.is_ok()
+    let is_heard = tokio::time::timeout(STOP_TIMEOUT, heard).await.is_ok();
+    tokio::time::sleep(ADMISSION_PAUSE).await;
+    is_heard
 }
