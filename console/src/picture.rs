@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Instant};
 
 use havre_core::{
     status::ModuleStatus,
-    verdict::{Protection, Verdict},
+    verdict::{Protection, Responsible, Verdict},
 };
 use havre_runtime::{
     admin::{NodeDescription, NodeSnapshot},
@@ -74,6 +74,11 @@ impl ClusterPicture {
     pub(crate) fn status(&self, node: &str, module: &str) -> Option<&ModuleStatus> {
         let modules = &self.node(node)?.current()?.snapshot.node.modules;
         modules.iter().find(|status| status.name == module)
+    }
+
+    /// Whether all is as configured, so that nothing is expected to change without an event.
+    pub(crate) fn is_calm(&self) -> bool {
+        self.modules.iter().all(|module| module.verdict.responsible == Responsible::Nobody)
     }
 
     /// The worst of all modules; `None` if there is none.

@@ -30,6 +30,8 @@ use crate::service::{Console, now_ms};
 
 /// Some changes come without an event, as the progress of a resynchronisation.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
+/// While all is well, a look only finds overdue heartbeats; each costs time for every module.
+const CALM_LOOK_PERIOD: Duration = Duration::from_secs(2);
 /// A takeover is many events in a row: the agent is not asked after each.
 const LOOK_GAP: Duration = Duration::from_millis(40);
 /// An agent that takes longer counts as silent.
@@ -65,7 +67,7 @@ async fn follow_agent(console: Arc<Console>, news: NewsSender, reread: Arc<Notif
     let tell = |heard| news.send(PictureNews::Node(console.own_name().to_owned(), heard));
     let about = NodeDescription::own();
     let mut events = console.api.inbox.clone();
-    let mut signatures = Vec::new();
+    let (mut signatures, mut had_event) = (Vec::new(), true);
     loop {
         let (confirmed, now, taken_ms) = (Instant::now(), (console.api.clock)(), now_ms());
         let mut asked = pin!(console.api.inbox.status());
@@ -86,7 +88,11 @@ async fn follow_agent(console: Arc<Console>, news: NewsSender, reread: Arc<Notif
         let (snapshot, about) = (Arc::new(NodeSnapshot::of(now, status)), about.clone());
         let answer = NodeAnswer { snapshot, about, confirmed, taken_ms, clock_offset_ms: Some(0) };
         tell(Ok(answer)).await.ok()?;
-        if timeout(LOOK_PERIOD, events.news()).await.is_ok() {
+        // After an event the picture is not drawn yet, and may look calmer than it is.
+        let is_calm = !had_event && console.picture().is_calm();
+        let period = if is_calm { CALM_LOOK_PERIOD } else { LOOK_PERIOD };
+        had_event = timeout(period, events.news()).await.is_ok();
+        if had_event {
             // Settings that change while a module runs show as an event only.
             reread.notify_one();
             sleep(LOOK_GAP).await;

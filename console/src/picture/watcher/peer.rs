@@ -27,6 +27,7 @@ use crate::{
 
 /// Each question costs a TLS handshake: the more nodes there are, the longer it is held.
 const HOLD_PER_NODE: Duration = Duration::from_secs(1);
+const CALM_HOLD: Duration = Duration::from_secs(6);
 /// Time for an answer that is due. It covers a first address of the node that does not answer.
 const PATIENCE: Duration = Duration::from_secs(4);
 /// Least time between two questions.
@@ -82,9 +83,11 @@ pub(super) async fn follow(console: Arc<Console>, name: String, news: NewsSender
     let mut pause = PAUSE_MIN;
     loop {
         let before = heartbeats(&console.picture(), console.own_name(), &name);
+        let held = if console.picture().is_calm() { hold.max(CALM_HOLD) } else { hold };
+        peer.hold = held;
         let overdue = async {
             // Heartbeats that end or tell of a change make the answer due at once.
-            let _ = timeout(hold, heartbeats_differ(&console, &name, &before)).await;
+            let _ = timeout(held, heartbeats_differ(&console, &name, &before)).await;
             sleep(PATIENCE).await;
         };
         let heard = tokio::select! {
