@@ -426,8 +426,10 @@ impl SourceDataPath {
             SourceAction::Complete { ticket, verdict } => self.complete(ticket, verdict),
             SourceAction::SyncAll => self.sync_all(),
             SourceAction::Send(mut message) => {
-                if let ToTarget::Progress(counted) = &mut message {
-                    *counted = self.copying.progress(*counted);
+                match &mut message {
+                    ToTarget::Accept { full: true, .. } => self.copying.measure(),
+                    ToTarget::Progress(counted) => *counted = self.copying.progress(*counted),
+                    _ => {}
                 }
                 self.shipping.send(&message, &mut self.peer);
             }

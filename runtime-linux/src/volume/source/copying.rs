@@ -126,6 +126,15 @@ impl ItemCopying {
         self.ready.clear();
     }
 
+    /// Finds the size of the data before the first item of a full copy is begun.
+    pub(super) fn measure(&mut self) {
+        let (copier, sender) = (Arc::clone(&self.copier), self.round.sender.clone());
+        self.helper.run(move |_| {
+            let mut copier = copier.lock().unwrap_or_else(PoisonError::into_inner);
+            let _ = sender.send(CopyingReport::Measured { size: CopyWalk::size(copier.places()) });
+        });
+    }
+
     pub(super) fn progress(&self, counted: ResyncProgress) -> ResyncProgress {
         self.round.meter.corrected(counted)
     }
@@ -175,14 +184,9 @@ impl ItemCopying {
     pub(super) fn enumerate(&mut self, restart: bool) {
         let (copier, walk) = (Arc::clone(&self.copier), Arc::clone(&self.walk));
         let sender = self.round.sender.clone();
-        let measures = restart && !self.round.hinted;
         self.helper.run(move |_| {
             let mut copier = copier.lock().unwrap_or_else(PoisonError::into_inner);
             let mut walk = walk.lock().unwrap_or_else(PoisonError::into_inner);
-            if measures {
-                let _ =
-                    sender.send(CopyingReport::Measured { size: CopyWalk::size(copier.places()) });
-            }
             if restart {
                 *walk = CopyWalk::new(copier.places());
             }
