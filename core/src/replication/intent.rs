@@ -101,6 +101,11 @@ impl Intent {
         self.marks.len()
     }
 
+    /// Whether `mark` is in the table, durable or not.
+    pub fn has(&self, mark: MarkId) -> bool {
+        self.marks.contains_key(&mark)
+    }
+
     /// Whether the whole copy is marked.
     pub fn everything(&self) -> bool {
         self.marks.contains_key(&MarkId::EVERYTHING)

@@ -46,7 +46,7 @@ pub const MARKS_PER_MESSAGE_MAX: usize = 1_024;
 
 /// What a mark stands for, in a form that both data paths understand.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-pub struct ItemKey(pub Vec<u8>);
+pub struct ItemKey(#[serde(with = "super::record::bytes")] pub Vec<u8>);
 
 /// The stream that a new connection continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +106,7 @@ pub enum ToSource {
     Answer {
         item: ItemKey,
         /// Defined by the data paths.
+        #[serde(with = "super::record::bytes")]
         body: Vec<u8>,
     },
     /// The target cannot go on.
@@ -154,6 +155,7 @@ pub enum StreamElement {
     /// A change of the application: an encoded [`super::record::ReplicatedChange`], its bytes as
     /// payload.
     Change {
+        #[serde(with = "super::record::bytes")]
         change: Vec<u8>,
         /// The application waits until this is durable.
         sync: bool,
@@ -162,6 +164,7 @@ pub enum StreamElement {
     Item {
         item: ItemKey,
         /// Hashes to compare, or a description of the payload.
+        #[serde(with = "super::record::bytes")]
         body: Vec<u8>,
     },
     /// Everything before this is to be made durable at once.

@@ -195,10 +195,10 @@ impl ReplicationSource {
     }
 
     /// While items are copied, an acknowledged receipt counts as an answer: the target syncs its
-    /// disk only at the end.
+    /// disk only at the end. It owes none while the cap holds the next step back.
     fn received_at_if_resyncing(&self) -> Instant {
         match self.mode {
-            SourceState::Resyncing(_) => self.received_at,
+            SourceState::Resyncing(_) => self.received_at.max(self.copy_resumes_at()),
             _ => Instant::ZERO,
         }
     }

@@ -84,6 +84,8 @@ pub(super) struct Resync {
     pass: u32,
     pass_items: u64,
     pass_began: Instant,
+    /// How long the pass before this one took.
+    pass_before: Duration,
     holds: u32,
     throttle: Duration,
     admit_at: Instant,
@@ -107,6 +109,7 @@ impl Resync {
             pass: 0,
             pass_items: 0,
             pass_began: now,
+            pass_before: Duration::ZERO,
             holds: 0,
             throttle: Duration::ZERO,
             admit_at: Instant::ZERO,
@@ -163,6 +166,7 @@ impl Resync {
     fn begin_pass(&mut self, now: Instant, items: impl IntoIterator<Item = MarkId>) {
         self.todo.extend(items.into_iter().filter(|item| *item != MarkId::EVERYTHING));
         self.pass += 1;
+        self.pass_before = now.since(self.pass_began);
         self.pass_began = now;
         self.pass_items = self.todo.len() as u64;
     }
@@ -174,8 +178,12 @@ impl Resync {
         rest <= ITEMS_FEW || per_item.saturating_mul(rest as u32) <= HOLD_TARGET
     }
 
-    fn slow_down_unless_shrinking(&mut self) {
-        if self.pass >= 2 && (self.dirty.len() as u64).saturating_mul(2) > self.pass_items {
+    /// Passes shrink by their items or by their time: scattered writes touch every item again, but
+    /// less of each.
+    fn slow_down_unless_shrinking(&mut self, now: Instant) {
+        let fewer = (self.dirty.len() as u64).saturating_mul(2) <= self.pass_items;
+        let shorter = now.since(self.pass_began) < self.pass_before * 3 / 4;
+        if self.pass >= 2 && !fewer && !shorter {
             self.throttle = (self.throttle * 2).clamp(THROTTLE_MIN, THROTTLE_MAX);
         }
     }
@@ -250,6 +258,7 @@ impl ReplicationSource {
         }
         match input {
             ResyncInput::Step { item, bytes } => {
+                self.count_against_cap(now, bytes);
                 let seq = self.allot(now, bytes);
                 out.push(SourceAction::ShipItem { item, seq });
             }
@@ -273,9 +282,30 @@ impl ReplicationSource {
         }
     }
 
+    fn count_against_cap(&mut self, now: Instant, bytes: u32) {
+        let cap = self.config.resync_bytes_per_second_max.filter(|cap| *cap > 0);
+        if let (Some(cap), Some(resync)) = (cap, self.resync()) {
+            let span = Duration::from_nanos(u64::from(bytes) * 1_000_000_000 / cap);
+            resync.copy_at = resync.copy_at.max(now) + span;
+        }
+    }
+
+    /// From when on the cap of a resynchronisation allows the next step. No item is ordered before
+    /// that; a data path whose items are long also holds their steps back.
+    pub fn copy_resumes_at(&self) -> Instant {
+        match &self.mode {
+            SourceState::Resyncing(resync) => resync.copy_at,
+            _ => Instant::ZERO,
+        }
+    }
+
+    /// Whether a copy may give way to the application. Later passes must outrun it.
+    pub fn is_in_first_pass(&self) -> bool {
+        matches!(&self.mode, SourceState::Resyncing(resync) if resync.pass == 1)
+    }
+
     fn item_done(&mut self, now: Instant, item: MarkId, compared: u64, copied: u64) {
         let last = self.window.last();
-        let cap = self.config.resync_bytes_per_second_max.filter(|cap| *cap > 0);
         self.received_at = now;
         let Some(resync) = self.resync() else { return };
         if !resync.copying.remove(&item) {
@@ -284,10 +314,6 @@ impl ReplicationSource {
         resync.items_done += 1;
         resync.bytes_done += compared.max(copied);
         resync.bytes_copied += copied;
-        if let Some(cap) = cap {
-            let span = Duration::from_nanos(copied.saturating_mul(1_000_000_000) / cap);
-            resync.copy_at = resync.copy_at.max(now) + span;
-        }
         if !resync.dirty.contains(&item) {
             self.intent.copied(item, last);
         }
@@ -321,8 +347,9 @@ impl ReplicationSource {
 
     fn start_passes(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
         out.push(SourceAction::Send(ToTarget::MarksHeld));
-        let marks: Vec<MarkId> = self.intent.marks().collect();
         let everything = self.intent.everything();
+        // The walk through the whole copy does the work of every mark.
+        let marks: Vec<MarkId> = self.intent.marks().filter(|_| !everything).collect();
         if let Some(resync) = self.resync() {
             resync.walk = if everything {
                 EnumerationState::Due { restart: true }
@@ -373,7 +400,7 @@ impl ReplicationSource {
             resync.begin_hold(now);
             return true;
         } else {
-            resync.slow_down_unless_shrinking();
+            resync.slow_down_unless_shrinking(now);
         }
         let dirty = std::mem::take(&mut resync.dirty);
         resync.begin_pass(now, dirty);

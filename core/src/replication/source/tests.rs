@@ -418,6 +418,7 @@ fn a_resynchronisation_respects_its_cap() {
         orders.clear();
         for item in items {
             copied += 500;
+            bench.input(SourceInput::Resync(ResyncInput::Step { item, bytes: 500 }));
             let done = ResyncInput::Done { item, bytes_compared: 500, bytes_copied: 500 };
             orders.extend(bench.input(SourceInput::Resync(done)));
         }
