@@ -7,16 +7,22 @@
 //! `havre_core::replication::item`.
 
 mod aside;
+mod changes;
+mod content;
 mod copier;
 mod fixer;
+mod link;
 mod scan;
 #[cfg(test)]
 mod tests;
 
 pub use aside::{DivergedFiles, kept_aside};
-pub use copier::{CopyStop, CopyTally, ItemCopier, StepLink};
+pub use changes::{ChangeCounter, CopyOrder, MarkedChanges};
+pub use content::STEP_PAYLOAD_BYTES;
+pub use copier::ItemCopier;
 pub use fixer::StepPerformer;
-pub use scan::CopyWalk;
+pub use link::{CopyStop, CopyTally, StepLink};
+pub use scan::copy_size;
 pub(super) use scan::{read_at, split_xattrs, xattrs_at};
 
 /// Extended attributes of an entry, for comparisons in tests.

@@ -16,7 +16,7 @@ use havre_core::{
     ids::OpId,
     machine::{Machine as _, Out},
     replication::{
-        intent::Intent,
+        intent::{Intent, MarkSet},
         record::{FileTime, ReplicatedChange},
         source::{
             ApplyOutcome, ReplicationSource, RequestTicket, RequestVerdict, SourceAction,
@@ -55,9 +55,11 @@ mod flushing;
 mod intake;
 mod meter;
 mod mounts;
+mod noting;
 mod peer;
 mod shipping;
 mod strangers;
+mod yielding;
 
 use copying::ItemCopying;
 use flushing::Flushing;
@@ -67,7 +69,7 @@ use shipping::Shipping;
 /// An open request of the application.
 #[expect(clippy::large_enum_variant, reason = "a box would be an allocation for each request")]
 enum PendingOperation {
-    Waiting(u8, Operation),
+    Waiting(u8, Operation, MarkSet),
     Flushing(u8, Operation),
     Done(u8, AppliedOperation),
 }
@@ -76,7 +78,6 @@ enum PendingOperation {
 pub(super) enum SourceReport {
     Synced(bool),
     WrittenBack,
-    Copy(copying::CopyingReport),
 }
 
 /// A data path that is source.
@@ -249,7 +250,7 @@ impl SourceDataPath {
         let Some(marks) = looking.ended(&mut self.table) else { return false };
         self.looking = None;
         let reason = "others have changed this copy".to_owned();
-        self.input(SourceInput::Marked { marks, reason });
+        self.marked(marks, reason);
         for (op, order) in std::mem::take(&mut self.admissions) {
             self.input(SourceInput::Order { op, order });
         }
@@ -290,7 +291,7 @@ impl SourceDataPath {
         self.strangers.end(&mut self.table);
         for (_, pending) in self.pending.drain() {
             let (root, applied) = match pending {
-                PendingOperation::Waiting(root, operation)
+                PendingOperation::Waiting(root, operation, _)
                 | PendingOperation::Flushing(root, operation) => {
                     let files = self.sessions[usize::from(root)].files();
                     (root, files.applied(operation, Err(Errno::IO)))
@@ -321,6 +322,7 @@ impl SourceDataPath {
     /// When [`turn`](Self::turn) must be called even if nothing happens.
     pub(super) fn deadline(&self) -> Instant {
         let machine = self.machine.deadline().unwrap_or(Instant::FAR_FUTURE);
+        let machine = machine.min(self.copying.paused_until.unwrap_or(machine));
         machine.min(self.settle_at.unwrap_or(machine)).min(self.peer.deadline())
     }
 
@@ -332,6 +334,7 @@ impl SourceDataPath {
     /// Does what can be done now; says whether it did anything.
     pub(super) fn turn(&mut self) -> bool {
         let mut active = self.take_requests();
+        let served = active;
         active |= self.take_flushes();
         active |= self.take_reports();
         active |= self.take_unseen() | self.take_strangers();
@@ -343,6 +346,10 @@ impl SourceDataPath {
             self.run();
         }
         let now = clock::now();
+        if served {
+            self.copying.yielding.served(now);
+        }
+        active |= self.take_copied(now);
         let late = self.machine.deadline().is_some_and(|deadline| deadline <= now);
         if late {
             self.machine.handle_timeout(now, &mut self.out);
@@ -354,6 +361,7 @@ impl SourceDataPath {
         } else if (active || late) && self.settle_at.is_none() {
             self.settle_at = Some(now + SETTLE_PERIOD);
         }
+        self.start_copies();
         self.flush_peer();
         active | self.start_flushes()
     }
@@ -384,7 +392,8 @@ impl SourceDataPath {
         };
         self.flushing.hurried = expects_barrier.then_some(ticket);
         let bytes = u32::try_from(operation.payload().len()).unwrap_or(u32::MAX);
-        self.pending.insert(ticket, PendingOperation::Waiting(root, operation));
+        self.note_submitted(marks);
+        self.pending.insert(ticket, PendingOperation::Waiting(root, operation, marks));
         self.input(SourceInput::Submit { ticket, change: SourceRequest { kind, bytes, marks } });
         self.run();
     }
@@ -419,29 +428,30 @@ impl SourceDataPath {
                 let result = self.table.persist(&marks);
                 self.input(SourceInput::MarksPersisted { batch, result });
             }
-            SourceAction::ClearMarks { marks } => self.table.clear(&marks),
+            SourceAction::ClearMarks { marks } => {
+                marks.iter().for_each(|mark| self.copying.changes.forget(*mark));
+                self.table.clear(&marks);
+            }
             SourceAction::Apply { ticket } => self.apply(ticket),
             SourceAction::Flush { ticket } => self.flush(ticket),
             SourceAction::Ship { ticket, seq, sync } => self.ship(ticket, seq, sync),
             SourceAction::Complete { ticket, verdict } => self.complete(ticket, verdict),
             SourceAction::SyncAll => self.sync_all(),
             SourceAction::Send(mut message) => {
-                match &mut message {
-                    ToTarget::Accept { full: true, .. } => self.copying.measure(),
-                    ToTarget::Progress(counted) => *counted = self.copying.progress(*counted),
-                    _ => {}
+                if let ToTarget::Progress(counted) = &mut message {
+                    *counted = self.copying.progress(*counted);
                 }
                 self.shipping.send(&message, &mut self.peer);
             }
-            SourceAction::ShipItem { item, seq } => self.ship_item(item, seq),
+            SourceAction::ShipItem { seq, .. } => self.ship_step(seq),
             SourceAction::Resend { after } => self.shipping.resend(after, &mut self.peer),
             SourceAction::Discard => {
                 let returned = self.shipping.discard();
                 self.give_back(returned);
-                self.copying.cancel();
+                self.copying.end_round();
             }
             SourceAction::CopyItem { item } => self.copy_item(item),
-            SourceAction::Enumerate { restart } => self.copying.enumerate(restart),
+            SourceAction::Enumerate { .. } => self.enumerate(),
             SourceAction::Disconnect => self.peer.disconnect(),
             SourceAction::News(VolumeNews::Progress(counted)) => {
                 self.news.push(VolumeNews::Progress(self.copying.progress(counted)));
@@ -449,6 +459,7 @@ impl SourceDataPath {
             SourceAction::News(news) => {
                 if matches!(news, VolumeNews::CaughtUp { .. }) {
                     self.table.void_hints();
+                    self.copying.end_round();
                 }
                 self.news.push(news);
             }
@@ -457,7 +468,8 @@ impl SourceDataPath {
     }
 
     fn apply(&mut self, ticket: RequestTicket) {
-        let Some(PendingOperation::Waiting(root, operation)) = self.pending.remove(&ticket) else {
+        let Some(PendingOperation::Waiting(root, operation, marks)) = self.pending.remove(&ticket)
+        else {
             unreachable!("a change is applied once");
         };
         let files = self.sessions[usize::from(root)].files();
@@ -465,6 +477,7 @@ impl SourceDataPath {
             self.shipping.before(ticket, root, &operation, files, &self.places);
         }
         let applied = files.apply(operation);
+        self.note_applied(marks, applied.operation());
         let ended = match (applied.error(), applied.changes().is_empty()) {
             (None, _) => ApplyOutcome::Changed,
             (Some(_), true) => ApplyOutcome::Refused,
@@ -515,7 +528,7 @@ impl SourceDataPath {
         let pending = self.pending.remove(&ticket).expect("a request is answered once");
         self.free.push(ticket);
         let (root, applied) = match pending {
-            PendingOperation::Waiting(root, operation)
+            PendingOperation::Waiting(root, operation, _)
             | PendingOperation::Flushing(root, operation) => {
                 let files = self.sessions[usize::from(root)].files();
                 (root, files.applied(operation, Err(error.unwrap_or(Errno::IO))))
@@ -532,21 +545,14 @@ impl SourceDataPath {
 
     fn take_reports(&mut self) -> bool {
         let mut active = false;
-        loop {
-            let mut report = self.syncer.result();
-            // A report that is left in the channel stops the thread that reads; an acknowledgement
-            // wakes this one.
-            if report.is_none() && self.machine.has_room() {
-                report = self.copying.report().map(SourceReport::Copy);
-            }
+        while let Some(report) = self.syncer.result() {
             match report {
-                Some(SourceReport::Synced(ok)) => self.input(SourceInput::Synced { ok }),
-                Some(SourceReport::WrittenBack) => self.close(),
-                Some(SourceReport::Copy(report)) => self.copied(report),
-                None => return active,
+                SourceReport::Synced(ok) => self.input(SourceInput::Synced { ok }),
+                SourceReport::WrittenBack => self.close(),
             }
             active = true;
             self.run();
         }
+        active
     }
 }

@@ -107,7 +107,7 @@ impl DivergedFiles {
             offset += len as u64;
         }
         rustix::fs::ftruncate(&to, size_of(&stat))?;
-        super::fixer::set_attributes(to.as_fd(), attributes_of(&stat))?;
+        super::fixer::set_attributes(to.as_fd(), &rustix::fs::fstat(&to)?, attributes_of(&stat))?;
         self.kept.insert(file.clone());
         Ok(())
     }

@@ -3,70 +3,41 @@
 use std::{
     collections::{HashMap, HashSet},
     io,
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    os::fd::{AsFd, BorrowedFd},
 };
 
 use havre_core::replication::{
-    item::{ComparedAttributes, EntryKind, ListedEntry, MissingPart, ResyncStep, StepAnswer},
+    item::{EntryKind, ListedEntry, MissingPart, ResyncStep, StepAnswer},
     record::{Location, RenameMode},
 };
 use rustix::{
-    fs::{AtFlags, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, Stat, Uid},
+    fs::{AtFlags, FileType, Mode, OFlags, RenameFlags},
     io::Errno,
 };
 
 use super::{
     aside::DivergedFiles,
     scan::{
-        attributes_of, digest, entry_at, next_data, open_file, region_digests, size_of,
-        small_digest, split_xattrs, xattrs_at,
+        digest, entry_at, open_file, region_digests, size_of, small_digest, split_xattrs, xattrs_at,
     },
 };
 use crate::volume::{
     apply::{
         attributes::{remove_xattr_at, set_mode_at, set_owner_at, set_xattr_at, timestamps},
-        device, write_all,
+        device,
     },
     place::{EntryInDirectory, ReplicatedDirectories, is_absent},
     tree,
 };
 
+mod writing;
+
+use self::writing::RewrittenFile;
+pub(super) use self::writing::set_attributes;
+
 const NEW: OFlags = OFlags::RDWR.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::CLOEXEC);
 /// Names of files with several names that are remembered within one resynchronisation.
 const IDENTITIES_MAX: usize = 100_000;
-
-/// A file that gets new content. Its mode comes last, with [`ResyncStep::Finish`], and may allow
-/// less than the old one: until then nobody but root reads it.
-#[derive(Debug)]
-struct RewrittenFile {
-    place: Location,
-    file: OwnedFd,
-    /// Made by this resynchronisation: there is no old content to keep aside.
-    new: bool,
-    /// The mode of before, while nobody but root can read the file.
-    mode: Option<Mode>,
-}
-
-impl RewrittenFile {
-    fn shut(&mut self) -> io::Result<()> {
-        if self.mode.is_none() && !self.new {
-            let mode = Mode::from_raw_mode(rustix::fs::fstat(&self.file)?.st_mode & 0o7777);
-            rustix::fs::fchmod(&self.file, Mode::empty())?;
-            self.mode = Some(mode);
-        }
-        Ok(())
-    }
-}
-
-impl Drop for RewrittenFile {
-    /// Gives a file that is only half copied back to its owner.
-    fn drop(&mut self) {
-        if let Some(mode) = self.mode {
-            // If this fails, only root can read the file, which is incomplete anyway.
-            let _ = rustix::fs::fchmod(&self.file, mode & Mode::RWXU);
-        }
-    }
-}
 
 /// Carries out the steps of one resynchronisation.
 #[derive(Debug, Default)]
@@ -136,19 +107,10 @@ impl StepPerformer {
             }
             ResyncStep::Create { file } => self.create(places, file).map(|()| None),
             ResyncStep::Write { file, offset } => {
-                self.keep_copy(places, file)?;
-                let open = self.shut_file(places, file)?;
-                write_all(open, payload, *offset).map(|()| None)
+                self.write(places, file, *offset, payload).map(|()| None)
             }
             ResyncStep::Zero { file, offset, len } => {
-                // Most of these steps concern a hole that is here too.
-                let data = next_data(self.file(places, file)?, *offset)?;
-                if data.is_none_or(|at| at >= offset.saturating_add(*len)) {
-                    return Ok(None);
-                }
-                self.keep_copy(places, file)?;
-                let open = self.shut_file(places, file)?;
-                zero(open, *offset, *len).map(|()| None)
+                self.zero(places, file, *offset, *len).map(|()| None)
             }
             ResyncStep::Xattrs { at } => set_xattrs(places, at, payload).map(|()| None),
             ResyncStep::Finish { file, size, attributes } => {
@@ -374,78 +336,6 @@ impl StepPerformer {
         places.forget_parents();
         tree::remove(places, dir.as_fd(), name, place).map(|_gone| ())
     }
-
-    /// Makes a new, empty file instead of emptying the old one, which may have other names.
-    fn create(&mut self, places: &mut ReplicatedDirectories, file: &Location) -> io::Result<()> {
-        let made = if self.empty.remove(file) {
-            places.open(file, OFlags::RDWR | OFlags::NONBLOCK)?
-        } else {
-            self.remove(places, file)?;
-            let (dir, name) = places.parent(file)?;
-            rustix::fs::openat(&*dir, name, NEW, Mode::RUSR | Mode::WUSR)?
-        };
-        self.open = Some(RewrittenFile { place: file.clone(), file: made, new: true, mode: None });
-        Ok(())
-    }
-
-    fn opened(
-        &mut self,
-        places: &ReplicatedDirectories,
-        file: &Location,
-    ) -> io::Result<&mut RewrittenFile> {
-        if self.open.as_ref().is_none_or(|open| open.place != *file) {
-            let open = places.open(file, OFlags::RDWR | OFlags::NONBLOCK)?;
-            self.open =
-                Some(RewrittenFile { place: file.clone(), file: open, new: false, mode: None });
-        }
-        Ok(self.open.as_mut().expect("it has just been opened"))
-    }
-
-    fn file(
-        &mut self,
-        places: &ReplicatedDirectories,
-        file: &Location,
-    ) -> io::Result<BorrowedFd<'_>> {
-        Ok(self.opened(places, file)?.file.as_fd())
-    }
-
-    /// As [`file`](Self::file), and nobody else can read it until it is finished.
-    fn shut_file(
-        &mut self,
-        places: &ReplicatedDirectories,
-        file: &Location,
-    ) -> io::Result<BorrowedFd<'_>> {
-        let open = self.opened(places, file)?;
-        open.shut()?;
-        Ok(open.file.as_fd())
-    }
-
-    fn keep_copy(&mut self, places: &mut ReplicatedDirectories, file: &Location) -> io::Result<()> {
-        let made_here = self.open.as_ref().is_some_and(|open| open.new && open.place == *file);
-        match &mut self.aside {
-            Some(aside) if !made_here => aside.copy(places, file),
-            _ => Ok(()),
-        }
-    }
-
-    fn finish(
-        &mut self,
-        places: &mut ReplicatedDirectories,
-        file: &Location,
-        size: u64,
-        attributes: ComparedAttributes,
-    ) -> io::Result<()> {
-        let stat: Stat = rustix::fs::fstat(self.file(places, file)?)?;
-        if size_of(&stat) != size {
-            self.keep_copy(places, file)?;
-            rustix::fs::ftruncate(self.file(places, file)?, size)?;
-        }
-        let open = self.opened(places, file)?;
-        set_attributes(open.file.as_fd(), attributes)?;
-        open.mode = None;
-        self.open = None;
-        Ok(())
-    }
 }
 
 /// The directories and names of both ends of a rename or a link. `None`: one end is not
@@ -550,19 +440,6 @@ fn set_entry_attributes(
     Ok(())
 }
 
-pub(super) fn set_attributes(
-    file: BorrowedFd<'_>,
-    attributes: ComparedAttributes,
-) -> io::Result<()> {
-    let have = attributes_of(&rustix::fs::fstat(file)?);
-    if (have.uid, have.gid) != (attributes.uid, attributes.gid) {
-        let (uid, gid) = (Uid::from_raw(attributes.uid), Gid::from_raw(attributes.gid));
-        rustix::fs::fchown(file, Some(uid), Some(gid))?;
-    }
-    rustix::fs::fchmod(file, Mode::from_raw_mode(u32::from(attributes.mode)))?;
-    Ok(rustix::fs::futimens(file, &timestamps(None, Some(attributes.modified)))?)
-}
-
 fn set_xattrs(places: &mut ReplicatedDirectories, at: &Location, payload: &[u8]) -> io::Result<()> {
     let wanted = split_xattrs(payload).ok_or(Errno::INVAL)?;
     let (dir, name) =
@@ -580,17 +457,4 @@ fn set_xattrs(places: &mut ReplicatedDirectories, at: &Location, payload: &[u8])
         }
     }
     Ok(())
-}
-
-fn zero(file: BorrowedFd<'_>, offset: u64, len: u64) -> io::Result<()> {
-    if len == 0 {
-        return Ok(());
-    }
-    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-    match rustix::fs::fallocate(file, flags, offset, len) {
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-            write_all(file, &vec![0; usize::try_from(len).unwrap_or(0)], offset)
-        }
-        other => Ok(other?),
-    }
 }

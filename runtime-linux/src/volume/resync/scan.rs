@@ -1,14 +1,13 @@
-//! Reading what is compared: attributes, digests of contents, and the walk through a whole copy.
+//! Reading what is compared: attributes, digests of contents, holes, and the size of a whole copy.
 
 use std::{
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
+    sync::LazyLock,
 };
 
 use havre_core::replication::{
-    item::{
-        BLOCK_BYTES, ComparedAttributes, Digest, EntryKind, ListedEntry, MarkedItem, REGION_BYTES,
-    },
+    item::{BLOCK_BYTES, ComparedAttributes, Digest, EntryKind, ListedEntry, REGION_BYTES},
     record::{FileTime, Location},
 };
 use rustix::{
@@ -26,8 +25,13 @@ use crate::volume::{
 /// must not count as an access.
 pub(super) const READ: OFlags =
     OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOFOLLOW).union(OFlags::NOATIME);
+/// The extended attribute that holds an entry's access control list.
+pub(super) const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
 /// Smallest file whose holes are worth looking for.
 const SPARSE_BYTES_MIN: u64 = 64 * REGION_BYTES;
+
+/// The digest of a block in a hole.
+static ZEROS: LazyLock<Digest> = LazyLock::new(|| digest(&vec![0; BLOCK_BYTES as usize]));
 
 /// First half of a BLAKE3 hash.
 pub(super) fn digest(bytes: &[u8]) -> Digest {
@@ -67,12 +71,9 @@ pub(super) fn is_nearly_empty(stat: &Stat) -> bool {
     size >= SPARSE_BYTES_MIN && allocated(stat) <= size / 4096
 }
 
-/// Whether a large file has so many holes that it is compared in one go, which skips a hole much
-/// faster than going region by region.
-fn is_sparse(stat: &Stat) -> bool {
-    const TOGETHER_MAX: u64 = 4 << 30;
-    let size = size_of(stat);
-    size >= SPARSE_BYTES_MIN && allocated(stat) <= (size / 8).min(TOGETHER_MAX)
+/// Whether a file may have holes. One that is small and takes all its room is not asked.
+pub(super) fn has_holes(stat: &Stat) -> bool {
+    size_of(stat) > BLOCK_BYTES || allocated(stat) < size_of(stat)
 }
 
 pub(super) fn attributes_of(stat: &Stat) -> ComparedAttributes {
@@ -131,15 +132,29 @@ pub(super) fn small_digest(dir: BorrowedFd<'_>, name: &[u8], size: u64) -> io::R
 /// name, length of value (u32), value.
 pub(in crate::volume) fn xattrs_at(dir: BorrowedFd<'_>, name: &[u8]) -> io::Result<Vec<u8>> {
     let path = magic_path(dir, name);
-    let mut list = [0u8; 4096];
-    let names = match rustix::fs::llistxattr(&path, &mut list[..]) {
+    let get = |name: &[u8], value: &mut [u8]| rustix::fs::lgetxattr(&path, name, value);
+    xattrs(|list| rustix::fs::llistxattr(&path, list), get)
+}
+
+/// The same of an open file.
+pub(super) fn xattrs_of(file: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
+    let get = |name: &[u8], value: &mut [u8]| rustix::fs::fgetxattr(file, name, value);
+    xattrs(|list| rustix::fs::flistxattr(file, list), get)
+}
+
+fn xattrs(
+    list: impl Fn(&mut [u8]) -> Result<usize, Errno>,
+    get: impl Fn(&[u8], &mut [u8]) -> Result<usize, Errno>,
+) -> io::Result<Vec<u8>> {
+    let mut few = [0u8; 1024];
+    let names = match list(&mut few) {
         Ok(0) | Err(Errno::OPNOTSUPP) => return Ok(Vec::new()),
-        Ok(len) => list[..len].to_vec(),
+        Ok(len) => few[..len].to_vec(),
         Err(Errno::RANGE) => {
-            let mut list = vec![0u8; 64 << 10];
-            let len = rustix::fs::llistxattr(&path, &mut list[..])?;
-            list.truncate(len);
-            list
+            let mut many = vec![0u8; 64 << 10];
+            let len = list(&mut many)?;
+            many.truncate(len);
+            many
         }
         Err(error) => return Err(error.into()),
     };
@@ -149,7 +164,7 @@ pub(in crate::volume) fn xattrs_at(dir: BorrowedFd<'_>, name: &[u8]) -> io::Resu
     let mut all = Vec::new();
     let mut value = vec![0u8; 64 << 10];
     for name in names {
-        let len = match rustix::fs::lgetxattr(&path, name, &mut value[..]) {
+        let len = match get(name, &mut value) {
             Ok(len) => len,
             Err(Errno::NODATA | Errno::OPNOTSUPP) => continue,
             Err(error) => return Err(error.into()),
@@ -186,10 +201,13 @@ pub(super) fn region_digests(
     let start = u64::from(index) * REGION_BYTES;
     let end = size.min(start + REGION_BYTES);
     let mut digests = Vec::new();
+    if end <= start {
+        return Ok(digests);
+    }
     let mut block = vec![0u8; usize::try_from(BLOCK_BYTES).unwrap_or(0)];
     let mut offset = start;
     let mut data = next_data(file, start)?;
-    let zeros: Digest = digest(&block);
+
     while offset < end {
         let wanted = usize::try_from((end - offset).min(BLOCK_BYTES)).unwrap_or(0);
         if data.is_some_and(|at| at < offset) {
@@ -197,7 +215,7 @@ pub(super) fn region_digests(
         }
         let hole = data.is_none_or(|at| at >= offset + wanted as u64);
         if hole && wanted == block.len() {
-            digests.push(zeros);
+            digests.push(*ZEROS);
         } else {
             let len = read_at(file, &mut block[..wanted], offset)?;
             block[len..wanted].fill(0);
@@ -229,85 +247,27 @@ pub(super) fn data_end(file: BorrowedFd<'_>, offset: u64, size: u64) -> io::Resu
     }
 }
 
-/// Walks through a whole copy and names its items, a few at a time: each directory's entries, and
-/// the regions of large files that those do not cover.
-#[derive(Debug, Default)]
-pub struct CopyWalk {
-    directories: Vec<Location>,
-    ready: Vec<MarkedItem>,
-    /// Of the files met so far.
-    bytes: u64,
-}
-
-impl CopyWalk {
-    pub fn new(places: &ReplicatedDirectories) -> Self {
-        Self { directories: places.tops().rev().collect(), ..Self::default() }
-    }
-
-    /// Bytes of all files; of very many, those that two seconds find. The copy waits for this.
-    pub fn size(places: &mut ReplicatedDirectories) -> u64 {
-        let (mut walk, begun) = (Self::new(places), std::time::Instant::now());
-        while let Some(directory) = walk.directories.pop().filter(|_| begun.elapsed().as_secs() < 2)
-        {
-            // The copy itself reports what cannot be read.
-            let _ = walk.visit(places, &directory);
-            walk.ready.clear();
-        }
-        walk.bytes
-    }
-
-    /// The next items, at most `count`; none at the end.
-    pub fn next(
-        &mut self,
-        places: &mut ReplicatedDirectories,
-        count: usize,
-    ) -> io::Result<Vec<MarkedItem>> {
-        while self.ready.len() < count {
-            let Some(directory) = self.directories.pop() else { break };
-            match self.visit(places, &directory) {
-                Err(error) if is_absent(&error) => {}
-                other => other?,
-            }
-            if directory.path.is_empty() {
-                self.ready.push(MarkedItem::Attributes { at: directory.clone() });
-            }
-            self.ready.push(MarkedItem::Entries { directory });
-        }
-        let kept = self.ready.len().saturating_sub(count);
-        let mut items = self.ready.split_off(kept);
-        items.reverse();
-        Ok(items)
-    }
-
-    fn visit(
-        &mut self,
-        places: &mut ReplicatedDirectories,
-        directory: &Location,
-    ) -> io::Result<()> {
-        let dir = places.directory(directory)?;
-        for (name, kind) in tree::entries(dir.as_fd())? {
+/// Bytes of all files of a copy; `None` if `go_on` has ended the count.
+pub fn copy_size(places: &mut ReplicatedDirectories, go_on: impl Fn() -> bool) -> Option<u64> {
+    let (mut due, mut bytes): (Vec<Location>, u64) = (places.tops().collect(), 0);
+    while let Some(directory) = due.pop() {
+        // The copy itself reports what cannot be read.
+        let Ok(dir) = places.directory(&directory) else { continue };
+        for (name, kind) in tree::entries(dir.as_fd()).unwrap_or_default() {
             let place = directory.join(&name);
-            if places.excludes(&place) {
-                continue;
-            }
-            if kind == FileType::Directory {
-                self.directories.push(place);
-            } else if kind == FileType::RegularFile {
-                let stat = rustix::fs::statat(&*dir, &name, AtFlags::SYMLINK_NOFOLLOW);
-                let Ok(stat) = stat else { continue };
-                self.bytes = self.bytes.saturating_add(size_of(&stat));
-                if is_sparse(&stat) {
-                    self.ready.push(MarkedItem::File { file: place });
-                    continue;
+            match kind {
+                _ if !go_on() => return None,
+                _ if places.excludes_as(&place, || kind == FileType::Directory) => {}
+                FileType::Directory => due.push(place),
+                FileType::RegularFile => {
+                    let stat = rustix::fs::statat(&*dir, &name, AtFlags::SYMLINK_NOFOLLOW);
+                    bytes = bytes.saturating_add(stat.map_or(0, |stat| size_of(&stat)));
                 }
-                let regions = size_of(&stat).div_ceil(REGION_BYTES);
-                let regions = u32::try_from(regions).unwrap_or(u32::MAX);
-                let file = |index| MarkedItem::Region { file: place.clone(), index };
-                self.ready.extend((1..regions).map(file));
+                _ => {}
             }
         }
-        Ok(())
     }
+    Some(bytes)
 }
 
 /// Opens a regular file for reading; `None` if there is none at this place.
@@ -315,7 +275,20 @@ pub(super) fn open_file(
     places: &ReplicatedDirectories,
     file: &Location,
 ) -> io::Result<Option<(OwnedFd, Stat)>> {
-    let opened = match places.open(file, READ) {
+    regular(places.open(file, READ))
+}
+
+/// The same for an entry of an open directory.
+pub(super) fn open_file_at(
+    dir: BorrowedFd<'_>,
+    name: &[u8],
+) -> io::Result<Option<(OwnedFd, Stat)>> {
+    let opened = rustix::fs::openat(dir, name, READ | OFlags::CLOEXEC, Mode::empty());
+    regular(opened.map_err(io::Error::from))
+}
+
+fn regular(opened: io::Result<OwnedFd>) -> io::Result<Option<(OwnedFd, Stat)>> {
+    let opened = match opened {
         Err(error) if is_absent(&error) => return Ok(None),
         other => other?,
     };

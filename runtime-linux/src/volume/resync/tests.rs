@@ -1,6 +1,7 @@
 //! Two directories become equal, and only what differs is sent.
 
 use std::{
+    collections::VecDeque,
     fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
@@ -10,12 +11,15 @@ use havre_core::{
     generation::{Generation, Origin},
     ids::NodeId,
     replication::{
+        intent::MarkId,
         item::{MarkedItem, ResyncStep, StepAnswer},
         record::Location,
     },
 };
 use proptest::prelude::*;
 use tempfile::{TempDir, tempdir};
+
+mod savings;
 
 use super::*;
 use crate::volume::{
@@ -29,6 +33,9 @@ struct Direct {
     fixer: StepPerformer,
     written: u64,
     asked: u32,
+    answers: VecDeque<StepAnswer>,
+    /// Most questions that were open at once.
+    open_most: usize,
     /// Called after each step that has compared or written.
     look: Option<Box<dyn FnMut()>>,
 }
@@ -50,21 +57,24 @@ impl Direct {
 }
 
 impl StepLink for Direct {
-    fn send(&mut self, step: &ResyncStep, payload: &[u8]) -> Result<(), CopyStop> {
-        let answer = self.carry(step, payload)?;
-        assert_eq!(answer, None, "{step:?}");
+    fn send(&mut self, step: &ResyncStep, payload: Vec<u8>) -> Result<(), CopyStop> {
+        let answer = self.carry(step, &payload)?;
+        assert_eq!(answer.is_some(), step.asks(), "{step:?}");
+        self.asked += u32::from(step.asks());
+        self.answers.extend(answer);
+        self.open_most = self.open_most.max(self.answers.len());
         Ok(())
     }
 
-    fn ask(&mut self, step: &ResyncStep) -> Result<StepAnswer, CopyStop> {
-        self.asked += 1;
-        Ok(self.carry(step, &[])?.expect("a step that asks is answered"))
+    fn answer(&mut self) -> Result<StepAnswer, CopyStop> {
+        Ok(self.answers.pop_front().expect("something was asked"))
     }
 }
 
 struct Pair {
     from: TempDir,
     to: TempDir,
+    changes: MarkedChanges,
     copier: ItemCopier,
     link: Direct,
 }
@@ -76,10 +86,19 @@ fn places(dir: &Path) -> ReplicatedDirectories {
 impl Pair {
     fn new() -> Self {
         let (from, to) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
-        let copier = ItemCopier::new(places(from.path()));
+        let changes = MarkedChanges::default();
+        let copier = ItemCopier::new(places(from.path()), changes.counter());
         let (places, fixer) = (places(to.path()), StepPerformer::default());
-        let link = Direct { places, fixer, written: 0, asked: 0, look: None };
-        Self { from, to, copier, link }
+        let link = Direct {
+            places,
+            fixer,
+            written: 0,
+            asked: 0,
+            answers: VecDeque::new(),
+            open_most: 0,
+            look: None,
+        };
+        Self { from, to, changes, copier, link }
     }
 
     fn source(&self, path: &str) -> PathBuf {
@@ -92,7 +111,31 @@ impl Pair {
 
     #[track_caller]
     fn copy(&mut self, item: &MarkedItem) -> CopyTally {
-        self.copier.copy(item, &mut self.link).expect("copied")
+        self.copy_all(&[item.clone().into()])
+    }
+
+    #[track_caller]
+    fn copy_all(&mut self, orders: &[CopyOrder]) -> CopyTally {
+        let tally = self.copier.copy(orders, &mut self.link).expect("copied");
+        assert!(self.link.answers.is_empty(), "the next item would take them for its own");
+        tally
+    }
+
+    /// Writes into the source's file as an application does, under the mark of that region.
+    fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> (MarkId, MarkedItem) {
+        let file = fs::File::options().write(true).open(self.source(path)).expect("open");
+        std::os::unix::fs::FileExt::write_all_at(&file, bytes, offset).expect("write");
+        let mark = MarkId(offset >> 22);
+        let item = MarkedItem::Region { file: at(path), index: mark.0 as u32 };
+        self.changes.begin(mark, &item);
+        self.changes.changed(mark, &item, Some(&(offset..offset + bytes.len() as u64)));
+        (mark, item)
+    }
+
+    #[track_caller]
+    fn copy_marked(&mut self, (mark, item): (MarkId, MarkedItem)) -> CopyTally {
+        let order = self.changes.take(mark, item);
+        self.copy_all(&[order])
     }
 
     #[track_caller]
@@ -180,9 +223,6 @@ fn a_huge_file_with_little_in_it_costs_few_questions() {
         it.copy(&MarkedItem::File { file: at("f") });
         assert!(it.link.asked <= 4, "{} questions", it.link.asked);
         assert_only(&it.target("f"), SIZE, &places.map(|at| (at, &b"data"[..])));
-        let mut walked = CopyWalk::new(&it.link.places);
-        let items = walked.next(&mut it.link.places, 100).expect("walks");
-        assert!(items.len() <= 4, "{} items", items.len());
     }
 }
 
@@ -292,7 +332,9 @@ fn a_renamed_directory_is_renamed_rather_than_copied() {
         fs::create_dir(&root).expect("mkdir");
         fs::write(root.join("big"), pattern(2 << 20, 4)).expect("write");
     }
-    it.link.send(&ResyncStep::Renamed { from: at("old"), to: at("new") }, &[]).expect("sent");
+    it.link
+        .send(&ResyncStep::Renamed { from: at("old"), to: at("new") }, Vec::new())
+        .expect("sent");
     it.copy(&MarkedItem::Entries { directory: at("") });
     let tally = it.copy(&MarkedItem::Tree { directory: at("new") });
     assert_eq!((tally.copied, it.link.written), (0, 0));
@@ -359,36 +401,15 @@ fn what_differs_is_kept_aside_once() {
 }
 
 #[test]
-fn the_walk_names_every_directory_and_large_files_regions() {
+fn the_size_of_a_copy_leaves_out_what_is_not_replicated() {
     let it = Pair::new();
     fs::create_dir_all(it.source("a/b")).expect("mkdir");
-    fs::create_dir_all(it.source(".havre/x")).expect("mkdir");
-    fs::File::create(it.source("a/big")).expect("create").set_len(9 << 20).expect("set_len");
-    let mut places = places(it.from.path());
-    let mut walk = CopyWalk::new(&places);
-    let mut items = Vec::new();
-    loop {
-        let some = walk.next(&mut places, 2).expect("walks");
-        assert!(some.len() <= 2);
-        if some.is_empty() {
-            break;
-        }
-        items.extend(some);
+    fs::create_dir(it.source(".havre")).expect("mkdir");
+    for (name, bytes) in [("a/b/big", 9 << 20), ("small", 5), (".havre/label", 256)] {
+        fs::File::create(it.source(name)).expect("create").set_len(bytes).expect("set_len");
     }
-    items.sort();
-    let region = |index| MarkedItem::Region { file: at("a/big"), index };
-    let entries = |directory| MarkedItem::Entries { directory: at(directory) };
-    assert_eq!(
-        items,
-        [
-            region(1),
-            region(2),
-            MarkedItem::Attributes { at: at("") },
-            entries(""),
-            entries("a"),
-            entries("a/b"),
-        ]
-    );
+    assert_eq!(copy_size(&mut places(it.from.path()), || true), Some((9 << 20) + 5));
+    assert_eq!(copy_size(&mut places(it.from.path()), || false), None);
 }
 
 #[test]

@@ -1,137 +1,127 @@
 //! Copying items beside the application: a helper thread reads and compares, the loop ships.
 //!
-//! The thread sees the target through a [`StepLink`] whose steps go to the loop, which gives each
-//! its place in the stream; answers come back through a channel. The loop takes a step only while
-//! the window has room, so a slow target stops the thread. Cancelling closes the channels: the
-//! thread's current item ends, nothing is reported.
+//! The thread's steps come to the loop in batches (`copying/link.rs`), and the loop gives each its
+//! place in the stream. It takes a batch only while the window has room and the copy's pace allows
+//! it, so a slow target stops the thread. Cancelling closes the channels: the thread's work ends,
+//! nothing is reported.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::{
-        Arc, Mutex, PoisonError,
-        mpsc::{Receiver, Sender, SyncSender, channel, sync_channel},
-    },
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    mpsc::{Receiver, Sender},
 };
 
 use havre_core::{
     replication::{
         intent::MarkId,
         item::{MarkedItem, ResyncStep, StepAnswer},
-        source::{ENUMERATE_MAX, ResyncInput, SourceInput},
+        source::{ResyncInput, SourceInput},
     },
     status::ResyncProgress,
+    time::Instant,
 };
 
-use super::{SourceDataPath, meter::CopyMeter};
+use self::link::{ChannelLink, EncodedStep, PayloadPool};
+use super::{SourceDataPath, meter::CopyMeter, yielding::CopyYield};
 use crate::{
+    clock,
     volume::{
         helper::HelperThread,
         place::ReplicatedDirectories,
-        resync::{CopyStop, CopyTally, CopyWalk, ItemCopier, StepLink},
+        resync::{
+            ChangeCounter, CopyOrder, CopyStop, CopyTally, ItemCopier, MarkedChanges,
+            StepLink as _, copy_size,
+        },
     },
     waker::Waker,
 };
 
-/// A step of a resynchronisation and its payload, as they travel.
-type EncodedStep = (Vec<u8>, Vec<u8>);
-
-/// Steps made and not yet taken by the loop.
-const STEPS_MAX: usize = 8;
+mod link;
 
 /// What the thread reports.
-pub(in crate::volume) enum CopyingReport {
-    Step { item: MarkId, body: Vec<u8>, payload: Vec<u8> },
-    Done { item: MarkId, tally: CopyTally },
-    Failed { error: String },
-    Items { items: Vec<MarkedItem>, last: bool },
-    Measured { size: u64 },
+enum CopyingReport {
+    /// `passed`: bytes that were dealt with since the last report.
+    Steps {
+        item: MarkId,
+        steps: Vec<EncodedStep>,
+        passed: u64,
+    },
+    Done {
+        items: Vec<MarkId>,
+        tally: CopyTally,
+    },
+    Failed {
+        error: String,
+    },
 }
 
-/// Channels of one round: from its first item until it is cancelled.
+/// One resynchronisation: from its first item until it ends or is cancelled.
 struct CopyingRound {
-    steps: Receiver<CopyingReport>,
-    sender: SyncSender<CopyingReport>,
+    reports: Receiver<CopyingReport>,
     answers: Sender<StepAnswer>,
-    incoming: Arc<Mutex<Receiver<StepAnswer>>>,
+    worker: Arc<Mutex<(ItemCopier, ChannelLink)>>,
+    pool: PayloadPool,
+    /// Ordered, and not given to the thread yet.
+    due: Vec<(MarkId, CopyOrder)>,
     hinted: bool,
     meter: CopyMeter,
 }
 
 impl CopyingRound {
-    fn new() -> Self {
-        let (sender, steps) = sync_channel(STEPS_MAX);
-        let (answers, incoming) = channel();
-        Self {
-            steps,
-            sender,
-            answers,
-            incoming: Arc::new(Mutex::new(incoming)),
-            hinted: false,
-            meter: CopyMeter::default(),
-        }
+    fn new(places: &ReplicatedDirectories, counter: ChangeCounter, waker: &Arc<Waker>) -> Self {
+        let pool = PayloadPool::default();
+        let (link, reports, answers) = ChannelLink::new(pool.clone(), waker);
+        let worker = Arc::new(Mutex::new((ItemCopier::new(places.clone(), counter), link)));
+        let meter = CopyMeter::default();
+        Self { reports, answers, worker, pool, due: Vec::new(), hinted: false, meter }
     }
 }
 
-/// The thread, and what it has made.
+/// The threads, and what they have made.
 pub(super) struct ItemCopying {
-    /// Comes before `helper`, so that it is dropped first: dropping the helper waits for its job,
-    /// and the job may wait for this end of the channels.
+    /// Comes before the threads, so that it is dropped first: dropping one waits for its job, and
+    /// the job may wait for this end of the channels.
     round: CopyingRound,
-    helper: HelperThread<CopyingReport>,
-    copier: Arc<Mutex<ItemCopier>>,
-    walk: Arc<Mutex<CopyWalk>>,
+    reader: HelperThread<()>,
+    measurer: HelperThread<()>,
+    places: ReplicatedDirectories,
     waker: Arc<Waker>,
-    ready: HashMap<MarkId, VecDeque<EncodedStep>>,
-}
-
-struct ChannelLink {
-    item: MarkId,
-    sender: SyncSender<CopyingReport>,
-    answers: Arc<Mutex<Receiver<StepAnswer>>>,
-    waker: Arc<Waker>,
-}
-
-impl StepLink for ChannelLink {
-    fn send(&mut self, step: &ResyncStep, payload: &[u8]) -> Result<(), CopyStop> {
-        let report =
-            CopyingReport::Step { item: self.item, body: step.encode(), payload: payload.to_vec() };
-        self.waker.wake();
-        let sent = self.sender.send(report).map_err(|_| CopyStop::Cancelled);
-        self.waker.wake();
-        sent
-    }
-
-    fn ask(&mut self, step: &ResyncStep) -> Result<StepAnswer, CopyStop> {
-        self.send(step, &[])?;
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        answers.recv().map_err(|_| CopyStop::Cancelled)
-    }
+    pub(super) changes: MarkedChanges,
+    pub(super) yielding: CopyYield,
+    pub(super) paused_until: Option<Instant>,
+    /// The step that the machine is being told of.
+    pub(super) step: Option<EncodedStep>,
 }
 
 impl ItemCopying {
     pub(super) fn new(places: ReplicatedDirectories, waker: &Arc<Waker>) -> Self {
+        let changes = MarkedChanges::default();
         Self {
-            round: CopyingRound::new(),
-            helper: HelperThread::new("havre-resync", Arc::clone(waker)),
-            walk: Arc::new(Mutex::new(CopyWalk::default())),
-            copier: Arc::new(Mutex::new(ItemCopier::new(places))),
+            round: CopyingRound::new(&places, changes.counter(), waker),
+            reader: HelperThread::new("havre-resync", Arc::clone(waker)),
+            measurer: HelperThread::new("havre-measure", Arc::clone(waker)),
+            places,
             waker: Arc::clone(waker),
-            ready: HashMap::new(),
+            changes,
+            yielding: CopyYield::default(),
+            paused_until: None,
+            step: None,
         }
     }
 
-    /// Ends the round without a report.
-    pub(super) fn cancel(&mut self) {
-        self.round = CopyingRound::new();
-        self.ready.clear();
+    /// Ends the round without a report, and frees its memory.
+    pub(super) fn end_round(&mut self) {
+        self.round = CopyingRound::new(&self.places, self.changes.counter(), &self.waker);
+        self.changes.discard();
     }
 
-    /// Finds the size of the data before the first item of a full copy is begun.
-    pub(super) fn measure(&mut self) {
-        let (copier, sender) = (Arc::clone(&self.copier), self.round.sender.clone());
-        self.helper.run(move |_| {
-            let mut copier = copier.lock().unwrap_or_else(PoisonError::into_inner);
-            let _ = sender.send(CopyingReport::Measured { size: CopyWalk::size(copier.places()) });
+    /// Finds the size of the data beside a full copy, for its progress.
+    fn measure(&self) {
+        let (mut places, size) = (self.places.clone(), Arc::downgrade(&self.round.meter.size));
+        self.measurer.run(move |_| {
+            let bytes = copy_size(&mut places, || size.strong_count() > 0);
+            if let (Some(bytes), Some(size)) = (bytes, size.upgrade()) {
+                size.get_or_init(|| bytes);
+            }
         });
     }
 
@@ -145,65 +135,34 @@ impl ItemCopying {
         let _ = self.round.answers.send(answer);
     }
 
-    /// Takes the next step of an item that is to be shipped.
-    pub(super) fn step_for(&mut self, item: MarkId) -> Option<(Vec<u8>, Vec<u8>)> {
-        let steps = self.ready.get_mut(&item)?;
-        let step = steps.pop_front();
-        if steps.is_empty() {
-            self.ready.remove(&item);
+    /// Takes the memory of a payload back.
+    pub(super) fn give_back(&self, buffer: Vec<u8>) {
+        if self.round.hinted {
+            self.round.pool.put(buffer);
         }
-        step
     }
 
-    fn copy(&mut self, id: MarkId, item: MarkedItem, hints: impl FnOnce() -> Vec<ResyncStep>) {
+    /// Gives the thread what was ordered, all at once: it asks about one item while the target
+    /// works on another.
+    fn dispatch(&mut self, hints: impl FnOnce() -> Vec<ResyncStep>) {
+        let (items, orders): (Vec<_>, Vec<_>) = self.round.due.drain(..).unzip();
+        let Some(first) = items.first().copied() else { return };
         let hints = if self.round.hinted { Vec::new() } else { hints() };
         self.round.hinted = true;
-        let mut link = ChannelLink {
-            item: id,
-            sender: self.round.sender.clone(),
-            answers: Arc::clone(&self.round.incoming),
-            waker: Arc::clone(&self.waker),
-        };
-        let copier = Arc::clone(&self.copier);
-        self.helper.run(move |_| {
-            let mut copier = copier.lock().unwrap_or_else(PoisonError::into_inner);
-            let copied = hints
-                .iter()
-                .try_for_each(|hint| link.send(hint, &[]))
-                .and_then(|()| copier.copy(&item, &mut link));
-            let report = match copied {
-                Ok(tally) => CopyingReport::Done { item: id, tally },
+        let worker = Arc::downgrade(&self.round.worker);
+        self.reader.run(move |_| {
+            let Some(worker) = worker.upgrade() else { return };
+            let (copier, link) = &mut *worker.lock().unwrap_or_else(PoisonError::into_inner);
+            link.item = first;
+            let copied = (hints.iter().try_for_each(|hint| link.send(hint, Vec::new())))
+                .and_then(|()| copier.copy(&orders, link));
+            // The loop may have cancelled meanwhile.
+            let _ = link.conclude(match copied {
+                Ok(tally) => CopyingReport::Done { items, tally },
                 Err(CopyStop::Cancelled) => return,
                 Err(error) => CopyingReport::Failed { error: error.to_string() },
-            };
-            // The loop may have cancelled meanwhile.
-            let _ = link.sender.send(report);
+            });
         });
-    }
-
-    pub(super) fn enumerate(&mut self, restart: bool) {
-        let (copier, walk) = (Arc::clone(&self.copier), Arc::clone(&self.walk));
-        let sender = self.round.sender.clone();
-        self.helper.run(move |_| {
-            let mut copier = copier.lock().unwrap_or_else(PoisonError::into_inner);
-            let mut walk = walk.lock().unwrap_or_else(PoisonError::into_inner);
-            if restart {
-                *walk = CopyWalk::new(copier.places());
-            }
-            let report = match walk.next(copier.places(), ENUMERATE_MAX) {
-                Ok(items) => {
-                    let last = items.len() < ENUMERATE_MAX;
-                    CopyingReport::Items { items, last }
-                }
-                Err(error) => CopyingReport::Failed { error: error.to_string() },
-            };
-            let _ = sender.send(report);
-        });
-    }
-
-    pub(super) fn report(&mut self) -> Option<CopyingReport> {
-        // Reports of an earlier round cannot arrive: its channel is gone.
-        self.round.steps.try_recv().ok()
     }
 }
 
@@ -213,40 +172,84 @@ impl SourceDataPath {
             let done = ResyncInput::Done { item: id, bytes_compared: 0, bytes_copied: 0 };
             return self.input(SourceInput::Resync(done));
         };
-        let table = &self.table;
-        self.copying.copy(id, item, || table.hints());
+        self.copying.round.due.push((id, self.copying.changes.take(id, item)));
     }
 
-    pub(super) fn copied(&mut self, report: CopyingReport) {
-        let input = match report {
-            CopyingReport::Step { item, body, payload } => {
-                let bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-                self.copying.round.meter.unfinished += u64::from(bytes);
-                self.copying.ready.entry(item).or_default().push_back((body, payload));
-                ResyncInput::Step { item, bytes }
+    /// The items of the whole copy: each replicated directory with everything in it.
+    pub(super) fn enumerate(&mut self) {
+        let whole = self.places.tops().flat_map(|directory| {
+            [MarkedItem::Attributes { at: directory.clone() }, MarkedItem::Tree { directory }]
+        });
+        let items: Vec<MarkId> = whole.map(|item| self.table.id(item)).collect();
+        items.iter().for_each(|item| self.copying.changes.doubt(*item));
+        self.copying.measure();
+        self.input(SourceInput::Resync(ResyncInput::Items { items, last: true }));
+    }
+
+    /// From when on the next steps may be shipped.
+    fn copy_resumes_at(&self) -> Instant {
+        let capped = self.machine.copy_resumes_at();
+        let yielded = self.machine.is_in_first_pass().then(|| self.copying.yielding.resumes_at());
+        capped.max(yielded.unwrap_or(capped))
+    }
+
+    /// Takes one report of the thread, so that the application is served in between.
+    pub(super) fn take_copied(&mut self, now: Instant) -> bool {
+        // Nothing comes this way; the call tells of a panic.
+        self.copying.reader.result();
+        // A report that is left in the channel stops the thread that reads; an acknowledgement or
+        // the deadline wakes this one.
+        self.copying.paused_until = Some(self.copy_resumes_at()).filter(|until| *until > now);
+        let may = self.machine.has_room() && self.copying.paused_until.is_none();
+        let report = may.then(|| self.copying.round.reports.try_recv().ok()).flatten();
+        let active = report.is_some();
+        match report {
+            Some(CopyingReport::Steps { item, steps, passed }) => {
+                self.copying.round.meter.passed += passed;
+                steps.into_iter().for_each(|step| self.take_step(item, step));
+                self.flush_peer();
+                self.copying.yielding.copied(now, clock::now());
             }
-            CopyingReport::Done { item, tally } => {
-                self.copying.round.meter.unfinished = 0;
-                ResyncInput::Done {
-                    item,
-                    bytes_compared: tally.compared,
-                    bytes_copied: tally.copied,
-                }
+            Some(CopyingReport::Done { items, tally }) => self.take_done(&items, tally),
+            Some(CopyingReport::Failed { error }) => {
+                self.input(SourceInput::Resync(ResyncInput::Failed { error }));
+                self.run();
             }
-            CopyingReport::Measured { size } => return self.copying.round.meter.size = Some(size),
-            CopyingReport::Failed { error } => ResyncInput::Failed { error },
-            CopyingReport::Items { items, last } => {
-                let items = items.into_iter().map(|item| self.table.id(item)).collect();
-                ResyncInput::Items { items, last }
-            }
-        };
-        self.input(SourceInput::Resync(input));
+            None => {}
+        }
+        active
+    }
+
+    /// Starts the copies that were ordered in this turn.
+    pub(super) fn start_copies(&mut self) {
+        let table = &self.table;
+        self.copying.dispatch(|| table.hints());
+    }
+
+    fn take_step(&mut self, item: MarkId, step: EncodedStep) {
+        let bytes = u32::try_from(step.payload.len()).unwrap_or(u32::MAX);
+        self.copying.round.meter.sent += u64::from(bytes);
+        self.copying.step = Some(step);
+        self.input(SourceInput::Resync(ResyncInput::Step { item, bytes }));
+        self.run();
+    }
+
+    fn take_done(&mut self, items: &[MarkId], mut tally: CopyTally) {
+        (self.copying.round.meter.passed, self.copying.round.meter.sent) = (0, 0);
+        for item in items.iter().copied() {
+            // The machine needs only the sums.
+            let CopyTally { compared: bytes_compared, copied: bytes_copied } =
+                std::mem::take(&mut tally);
+            let done = ResyncInput::Done { item, bytes_compared, bytes_copied };
+            self.input(SourceInput::Resync(done));
+        }
+        self.run();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, thread, time::Duration};
+    use std::{fs, sync::mpsc::channel, thread, time::Duration};
 
     use havre_core::replication::record::Location;
     use tempfile::tempdir;
@@ -267,8 +270,10 @@ mod tests {
         )]);
         let waker = Arc::new(Waker::new().expect("a descriptor"));
         let mut copying = ItemCopying::new(places, &waker);
-        copying.copy(MarkId(1), MarkedItem::File { file: Location::new(0, *b"f") }, Vec::new);
-        until("a report", || copying.report().is_some());
+        let file = MarkedItem::File { file: Location::new(0, *b"f") };
+        copying.round.due.push((MarkId(1), file.into()));
+        copying.dispatch(Vec::new);
+        until("a report", || copying.round.reports.try_recv().is_ok());
         let (done, ended) = channel();
         thread::spawn(move || {
             drop(copying);

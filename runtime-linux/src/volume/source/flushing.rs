@@ -104,7 +104,7 @@ impl SourceDataPath {
     pub(super) fn flush(&mut self, ticket: RequestTicket) {
         let pending = self.pending.remove(&ticket).expect("a barrier is open");
         let (root, file) = match &pending {
-            PendingOperation::Waiting(root, operation)
+            PendingOperation::Waiting(root, operation, _)
             | PendingOperation::Flushing(root, operation) => {
                 let files = self.sessions[usize::from(*root)].files();
                 let file = match files.raw(operation) {
@@ -121,7 +121,7 @@ impl SourceDataPath {
             }
         };
         let pending = match pending {
-            PendingOperation::Waiting(root, operation) => {
+            PendingOperation::Waiting(root, operation, _) => {
                 PendingOperation::Flushing(root, operation)
             }
             other => other,

@@ -1,25 +1,27 @@
-//! How far a copy is, for people. The machine counts finished items; but at a first copy one item
-//! brings a whole tree, so the bytes on their way are counted here, against the size of the data.
+//! How far a copy is, for people. The machine counts finished items; but in a full copy one item is
+//! a whole tree, so what it has dealt with is counted here, against the size of the data.
+
+use std::sync::{Arc, OnceLock};
 
 use havre_core::{replication::item::REGION_BYTES, status::ResyncProgress};
 
 #[derive(Debug, Default)]
 pub(super) struct CopyMeter {
-    /// Bytes of all files, if all are looked at.
-    pub(super) size: Option<u64>,
-    /// Bytes sent for the item that is under way.
-    pub(super) unfinished: u64,
+    /// Bytes of all files, once that is known of a full copy.
+    pub(super) size: Arc<OnceLock<u64>>,
+    /// Bytes of the items under way that are dealt with, and those that were sent for them.
+    pub(super) passed: u64,
+    pub(super) sent: u64,
 }
 
 impl CopyMeter {
     pub(super) fn corrected(&self, counted: ResyncProgress) -> ResyncProgress {
-        let bytes_done = counted.bytes_done + self.unfinished;
-        let bytes_copied = counted.bytes_copied + self.unfinished;
-        let bytes_total = match self.size {
-            // What the target lacks is sent, and compared afterwards: half of the work is sending.
-            Some(size) if bytes_copied >= bytes_done / 3 => size.saturating_mul(2),
-            Some(size) => size.saturating_add(bytes_copied),
-            None => counted.bytes_total + self.unfinished,
+        let bytes_done = counted.bytes_done + self.passed;
+        let bytes_copied = counted.bytes_copied + self.sent;
+        let bytes_total = match self.size.get() {
+            Some(size) => *size,
+            // Twice: what is under way may be a tree of any size.
+            None => counted.bytes_total + self.passed.saturating_mul(2),
         };
         let bytes_total = bytes_total.max(bytes_done + REGION_BYTES);
         ResyncProgress { bytes_total, bytes_done, bytes_copied, ..counted }
@@ -33,15 +35,14 @@ mod tests {
     /// Promise 10 of the console.
     #[test]
     fn a_first_copy_moves_while_its_one_item_is_under_way_and_never_goes_back() {
-        let percent = |unfinished: u64, done: u64, copied: u64| {
-            let meter = CopyMeter { size: Some(10 << 30), unfinished: unfinished << 30 };
-            let (bytes_done, bytes_copied) = (done << 30, copied << 30);
-            let counted = ResyncProgress { bytes_done, bytes_copied, ..Default::default() };
+        let percent = |passed: u64, done: u64| {
+            let size = Arc::new(OnceLock::from(10 << 30));
+            let meter = CopyMeter { size, passed: passed << 30, sent: 0 };
+            let counted = ResyncProgress { bytes_done: done << 30, ..Default::default() };
             let shown = meter.corrected(counted);
             shown.bytes_done * 100 / shown.bytes_total
         };
-        assert_eq!([0, 2, 10].map(|sent| percent(sent, 0, 0)), [0, 10, 50]);
-        assert_eq!([10, 15, 21].map(|done| percent(0, done, 10)), [50, 75, 99]);
-        assert_eq!(percent(0, 5, 0), 50, "equal copies are only compared");
+        assert_eq!([0, 2, 5, 10].map(|passed| percent(passed, 0)), [0, 20, 50, 99]);
+        assert_eq!([10, 11].map(|done| percent(0, done)), [99, 99], "the later passes");
     }
 }

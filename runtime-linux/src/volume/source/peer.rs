@@ -71,6 +71,7 @@ impl SourceDataPath {
                     }
                 }
                 marks.extend(everything.then_some(MarkId::EVERYTHING));
+                self.note_target_marks(&marks);
                 PeerInput::Marks { marks, last }
             }
             ToSource::Ack { received, durable } => PeerInput::Ack { received, durable },

@@ -10,7 +10,6 @@ use std::{
 use havre_core::{
     ids::Seq,
     replication::{
-        intent::MarkId,
         record::{AttributeTarget, FileId, FileTime, Location, ReplicatedChange},
         source::RequestTicket,
         stream::{ItemKey, StreamElement, StreamMessage as _, ToTarget},
@@ -59,21 +58,27 @@ struct ShippedContext {
 #[derive(Debug)]
 struct UnreceivedFrame {
     frame: Arc<OutgoingFrame>,
-    /// The mount that has lent a buffer to the frame.
-    lender: Option<u8>,
+    lender: Option<BufferLender>,
+}
+
+/// Who has lent a buffer to a frame.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum BufferLender {
+    Mount(u8),
+    Copy,
 }
 
 /// A payload on its way into a frame.
 pub(super) enum FramePayload<'a> {
     /// To be copied.
     Copied(&'a [u8]),
-    /// In a buffer of this mount, which gets it back.
-    Lent(u8, Vec<u8>, Range<usize>),
+    /// In a buffer that the lender gets back.
+    Lent(BufferLender, Vec<u8>, Range<usize>),
 }
 
-/// Buffers of frames that the target has, with the mounts that have lent them; `None`: the buffer
-/// is lost, because the connection still has it.
-pub(super) type ReturnedBuffers = Vec<(u8, Option<Vec<u8>>)>;
+/// Buffers of frames that the target has, with their lenders; `None`: the buffer is lost, because
+/// the connection still has it.
+pub(super) type ReturnedBuffers = Vec<(BufferLender, Option<Vec<u8>>)>;
 
 /// Frames whose memory is used again.
 const SPARE_MAX: usize = 64;
@@ -207,9 +212,9 @@ impl Shipping {
                 head.extend_from_slice(bytes);
                 (None, None)
             }
-            FramePayload::Lent(root, buffer, range) => {
+            FramePayload::Lent(lender, buffer, range) => {
                 message.encode(range.len(), &mut head);
-                (Some((buffer, range)), Some(root))
+                (Some((buffer, range)), Some(lender))
             }
         };
         let frame = Arc::new(OutgoingFrame { head, rest });
@@ -246,8 +251,8 @@ impl Shipping {
             // The connection still has it only while it is being given up.
             let frame = Arc::into_inner(frame);
             let (head, rest) = frame.map_or((None, None), |frame| (Some(frame.head), frame.rest));
-            if let Some(root) = lender {
-                returned.push((root, rest.map(|(buffer, _)| buffer)));
+            if let Some(lender) = lender {
+                returned.push((lender, rest.map(|(buffer, _)| buffer)));
             }
             if let Some(mut head) = head
                 && self.spare.len() < SPARE_MAX
@@ -323,7 +328,9 @@ impl SourceDataPath {
                 let change = self.shipping.encode(&prefix, root, applied.changes());
                 let long = writes && applied.payload().len() > COPIED_BYTES_MAX;
                 let payload = match if long { files.lend(applied) } else { None } {
-                    Some((buffer, range)) => FramePayload::Lent(root, buffer, range),
+                    Some((buffer, range)) => {
+                        FramePayload::Lent(BufferLender::Mount(root), buffer, range)
+                    }
                     None if writes => FramePayload::Copied(applied.payload()),
                     None => FramePayload::Copied(&[]),
                 };
@@ -337,19 +344,29 @@ impl SourceDataPath {
         }
     }
 
-    pub(super) fn ship_item(&mut self, item: MarkId, seq: Seq) {
-        let Some((body, payload)) = self.copying.step_for(item) else { return };
-        let key = self.table.item(item).map(|item| item.encode()).unwrap_or_default();
-        let element = StreamElement::Item { item: ItemKey(key), body };
-        self.shipping.send_element(seq, element, FramePayload::Copied(&payload), &mut self.peer);
+    /// Sends the step of a resynchronisation that the machine was told of.
+    pub(super) fn ship_step(&mut self, seq: Seq) {
+        let step = self.copying.step.take().expect("a step is shipped while it is told");
+        // Answers come in the order of their questions, so no step needs to name its item.
+        let element = StreamElement::Item { item: ItemKey::default(), body: step.body };
+        let payload = match step.payload.len() {
+            ..=COPIED_BYTES_MAX => FramePayload::Copied(&step.payload),
+            len => FramePayload::Lent(BufferLender::Copy, step.payload, 0..len),
+        };
+        self.shipping.send_element(seq, element, payload, &mut self.peer);
     }
-}
 
-impl SourceDataPath {
-    /// Gives the mounts their buffers back.
+    /// Gives the lenders their buffers back.
     pub(super) fn give_back(&mut self, returned: ReturnedBuffers) {
-        for (root, buffer) in returned {
-            self.sessions[usize::from(root)].files().give_back(buffer);
+        for (lender, buffer) in returned {
+            match lender {
+                BufferLender::Mount(root) => {
+                    self.sessions[usize::from(root)].files().give_back(buffer)
+                }
+                BufferLender::Copy => {
+                    buffer.into_iter().for_each(|buffer| self.copying.give_back(buffer))
+                }
+            }
         }
     }
 }

@@ -23,7 +23,7 @@ impl SourceDataPath {
                 ForeignWriterReport::Written { items, reason } => {
                     let marks = items.into_iter().map(|item| self.table.id(item)).collect();
                     self.input(SourceInput::Barred { reason: Some(reason.clone()) });
-                    self.input(SourceInput::Marked { marks, reason });
+                    self.marked(marks, reason);
                 }
                 ForeignWriterReport::Present { text, busy } => {
                     let reason = text.clone().filter(|_| busy);

@@ -1,19 +1,25 @@
 //! What a listing costs.
 
-use havre_core::replication::{item::ComparedAttributes, record::FileTime};
+use havre_core::replication::{
+    item::{ComparedAttributes, EntryKind},
+    record::FileTime,
+};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::*;
+use super::{
+    directories::{DueDirectory, Listing},
+    *,
+};
 
 /// A target that has everything.
 struct Complete;
 
 impl StepLink for Complete {
-    fn send(&mut self, _step: &ResyncStep, _payload: &[u8]) -> Result<(), CopyStop> {
+    fn send(&mut self, _step: &ResyncStep, _payload: Vec<u8>) -> Result<(), CopyStop> {
         Ok(())
     }
 
-    fn ask(&mut self, _step: &ResyncStep) -> Result<StepAnswer, CopyStop> {
+    fn answer(&mut self) -> Result<StepAnswer, CopyStop> {
         Ok(StepAnswer::Wanted(Vec::new()))
     }
 }
@@ -27,14 +33,19 @@ fn subdirectory(number: u32) -> ListedEntry {
 
 #[test]
 fn a_directory_with_many_subdirectories_costs_no_more_for_each() {
-    let mut copier = ItemCopier::new(ReplicatedDirectories::new([]));
-    let due = DueDirectory { directory: Location::new(0, *b"d"), deep: true };
+    let mut copier = ItemCopier::new(ReplicatedDirectories::new([]), ChangeCounter::default());
+    let due = DueDirectory { directory: Location::new(0, *b"d"), depth: CopyDepth::Deep };
     let mut more = Vec::new();
     let begun = clock_gettime(ClockId::ThreadCPUTime);
     for list in 0..100 {
         let entries = (0..400).map(|number| subdirectory(list * 400 + number)).collect();
         copier
-            .send_list(&due, Vec::new(), false, entries, &mut more, &mut Complete)
+            .send_list(
+                &due,
+                Listing { after: Vec::new(), ends: false, entries },
+                &mut more,
+                &mut Conversation::new(&mut Complete),
+            )
             .expect("listed");
     }
     let taken = clock_gettime(ClockId::ThreadCPUTime).tv_sec - begun.tv_sec;
