@@ -45,6 +45,11 @@ impl Checkpoint {
         matches!(self.step, CheckpointStep::Local { .. })
     }
 
+    /// Marks that have settled up to here are worth a sync at once.
+    pub(super) const fn hurry(&mut self, now: Instant, upto: Seq) {
+        (self.due, self.cold) = (now, upto);
+    }
+
     /// What was shipped is forgotten: nothing may be cleared on its behalf.
     pub(super) fn abandon(&mut self) {
         self.step = match self.step {

@@ -434,6 +434,10 @@ impl ReplicationSource {
         let bytes_copied = resync.bytes_copied;
         self.mode = SourceState::Enlisted;
         self.intent.settle(self.window.last());
+        if self.intent.everything() {
+            // Until that mark is cleared, each return compares the whole copy.
+            self.checkpoint.hurry(now, self.window.last());
+        }
         if let Some(admission) = &mut self.admission {
             admission.full = false;
         }

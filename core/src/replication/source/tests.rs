@@ -444,6 +444,49 @@ fn a_full_resynchronisation_marks_everything_before_it_copies_and_walks_the_copy
 }
 
 #[test]
+fn a_full_resynchronisation_does_the_work_of_all_marks_and_clears_them_at_once() {
+    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.source.intent = Intent::recovered([MarkId(1), MarkId::EVERYTHING]);
+    bench.order(SourceOrder::Admit { full: false });
+    bench.peer(PeerInput::Connected(hello(GENERATION)));
+    let actions = bench.peer(PeerInput::Marks { marks: vec![], last: true });
+    assert_eq!(actions[1..], [SourceAction::Enumerate { restart: true }]);
+    bench.wait(Duration::from_millis(1));
+    bench.input(SourceInput::Resync(ResyncInput::Items { items: vec![], last: true }));
+    assert_eq!(bench.source.mode(), SourceMode::Enlisted);
+    assert_eq!(bench.wait(Duration::from_millis(1)), [SourceAction::SyncAll]);
+    bench.ack(1, 1);
+    let marks = vec![MarkId(1), MarkId::EVERYTHING];
+    assert_eq!(bench.input(SourceInput::Synced { ok: true }), [SourceAction::ClearMarks { marks }]);
+}
+
+/// After passes of these lengths, in each of which the application touches all four items.
+fn is_slowed_after_passes(seconds: [u64; 2]) -> bool {
+    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.source.intent = Intent::recovered((0..4).map(MarkId));
+    bench.order(SourceOrder::Admit { full: false });
+    bench.peer(PeerInput::Connected(hello(GENERATION)));
+    bench.peer(PeerInput::Marks { marks: vec![], last: true });
+    for seconds in seconds.into_iter().chain([0]) {
+        for mark in 0..4 {
+            if bench.submit(T, SourceRequestKind::Change, mark).is_empty() {
+                return true;
+            }
+            bench.applied(T, ApplyOutcome::Changed);
+        }
+        bench.wait(Duration::from_secs(seconds));
+        (0..4).for_each(|mark| drop(bench.done(MarkId(mark))));
+    }
+    false
+}
+
+#[test]
+fn scattered_writes_are_slowed_down_only_if_the_passes_do_not_get_shorter() {
+    assert!(!is_slowed_after_passes([8, 2]));
+    assert!(is_slowed_after_passes([8, 8]));
+}
+
+#[test]
 fn what_is_marked_before_a_target_is_admitted_is_copied() {
     let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
     let (batch, marks) = (BatchId(1), vec![MarkId(5)]);
