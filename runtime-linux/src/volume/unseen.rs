@@ -7,33 +7,27 @@
 
 use std::{
     collections::BTreeSet,
-    io,
-    os::{fd::AsFd as _, unix::fs::MetadataExt as _},
+    os::unix::fs::MetadataExt as _,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use havre_core::replication::{
-    intent::MarkId,
-    item::{MarkedItem, REGION_BYTES},
-    record::{FileTime, Location},
-};
+use havre_core::replication::{intent::MarkId, item::MarkedItem, record::FileTime};
 use rustix::{
-    fs::{AtFlags, FileType, Stat},
+    fs::Stat,
     time::{ClockId, clock_gettime},
 };
 
 use super::{
-    helper::HelperThread,
-    marks::MarkTable,
-    place::{ReplicatedDirectories, is_absent},
-    settings::VolumeSettings,
-    tree,
+    helper::HelperThread, marks::MarkTable, place::ReplicatedDirectories, settings::VolumeSettings,
 };
 use crate::waker::Waker;
 
+mod looking;
 #[cfg(test)]
 pub(super) mod tests;
+
+use self::looking::{DuePart, look_at};
 
 /// Time for which a start waits for the search; the rest runs beside the data path.
 const AT_ONCE: Duration = Duration::from_secs(1);
@@ -41,6 +35,8 @@ const AT_ONCE: Duration = Duration::from_secs(1);
 const SLICE: Duration = Duration::from_millis(200);
 /// Parts that are marked one by one; with more, everything is.
 const FOUND_MAX: usize = 16_384;
+/// Parts of the copy that are shared out among the threads at once.
+const PARTS_MAX: usize = 1_024;
 /// Longest wait for the next tick of the clock.
 const TICK_MAX: Duration = Duration::from_millis(100);
 
@@ -144,8 +140,7 @@ fn numbers(places: &ReplicatedDirectories) -> Vec<u64> {
 struct UnseenChangeSearch {
     places: ReplicatedDirectories,
     known: KnownCopyState,
-    /// Directories to look into, and whether the one above was changed.
-    due: Vec<(Location, bool)>,
+    due: Vec<DuePart>,
     found: BTreeSet<MarkedItem>,
     everything: bool,
 }
@@ -155,85 +150,27 @@ impl UnseenChangeSearch {
         let same = numbers(&places) == known.roots;
         // With a clock that was set back no time says anything.
         let everything = !same || time(ClockId::Realtime) < known.until;
-        let due = places.tops().map(|directory| (directory, false)).collect();
+        let due =
+            places.tops().map(|place| DuePart::Directory { place, above_changed: false }).collect();
         Self { places, known, due, found: BTreeSet::new(), everything }
     }
 
     /// Looks on for about so long; says whether it has come to its end.
     fn go_on(&mut self, span: Duration) -> bool {
         let end = Instant::now() + span;
-        while !self.everything
-            && let Some((directory, above)) = self.due.pop()
-        {
-            match self.visit(&directory, above) {
-                Err(error) if !is_absent(&error) => {
-                    tracing::warn!(%directory, %error, "cannot be looked through for changes");
-                    self.everything = true;
-                }
-                _ => self.everything |= self.found.len() > FOUND_MAX,
+        while !self.everything && !self.due.is_empty() {
+            let Self { places, known, due, found, everything } = self;
+            let parts = due.split_off(due.len().saturating_sub(PARTS_MAX));
+            for findings in look_at(parts, places, known, end) {
+                due.extend(findings.due);
+                found.extend(findings.changed);
+                *everything |= findings.is_unreadable || found.len() > FOUND_MAX;
             }
             if Instant::now() >= end {
                 break;
             }
         }
         self.everything || self.due.is_empty()
-    }
-
-    /// `above`: the directory that holds this one was changed.
-    fn visit(&mut self, directory: &Location, above: bool) -> io::Result<()> {
-        // The application may rename directories meanwhile.
-        self.places.forget_parents();
-        let dir = self.places.directory(directory)?;
-        let about = rustix::fs::fstat(&*dir)?;
-        let changed = self.known.is_before(&about);
-        // Adding or removing a name in a directory sets both times, moving the directory only one.
-        let only_entries =
-            (about.st_mtime, about.st_mtime_nsec) == (about.st_ctime, about.st_ctime_nsec);
-        if changed && above && !(only_entries && self.known.may_be_own(&about)) {
-            // It may have been moved there, with contents that are older.
-            self.found.insert(MarkedItem::Tree { directory: directory.clone() });
-            return Ok(());
-        }
-        let entries = MarkedItem::Entries { directory: directory.clone() };
-        if changed {
-            self.found.insert(MarkedItem::Attributes { at: directory.clone() });
-            self.found.insert(entries.clone());
-        }
-        for (name, kind) in tree::entries(dir.as_fd())? {
-            if self.found.len() > FOUND_MAX {
-                break;
-            }
-            let place = directory.join(&name);
-            if self.places.excludes_as(&place, || kind == FileType::Directory) {
-                continue;
-            }
-            if kind == FileType::Directory {
-                self.due.push((place, changed));
-                continue;
-            }
-            let stat = match rustix::fs::statat(&*dir, &name, AtFlags::SYMLINK_NOFOLLOW) {
-                Err(error) if is_absent(&error.into()) => continue,
-                other => other?,
-            };
-            if !self.known.is_before(&stat) {
-                continue;
-            }
-            // The entries of its directory cover attributes and the first region.
-            if !changed {
-                self.found.insert(MarkedItem::Attributes { at: place.clone() });
-                // Only the entries tell which names belong to one file.
-                if stat.st_nlink > 1 {
-                    self.found.insert(entries.clone());
-                }
-            }
-            let large = u64::try_from(stat.st_size).unwrap_or(0) > REGION_BYTES;
-            // What the application did to a large file is marked part by part.
-            let unknown = !large || !self.known.may_be_own(&stat);
-            if kind == FileType::RegularFile && (large || !changed) && unknown {
-                self.found.insert(MarkedItem::File { file: place });
-            }
-        }
-        Ok(())
     }
 
     /// Marks what was found, and forgets the note.

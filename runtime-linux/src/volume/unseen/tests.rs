@@ -7,6 +7,7 @@ use std::{
     sync::Mutex,
 };
 
+use havre_core::replication::{item::REGION_BYTES, record::Location};
 use tempfile::{TempDir, tempdir};
 
 use super::*;
@@ -66,6 +67,31 @@ fn assert_found<const N: usize>(dir: &Path, known: &KnownCopyState, expected: [M
     let search = search(dir, known);
     assert!(!search.everything);
     assert_eq!(search.found, BTreeSet::from(expected));
+}
+
+#[test]
+fn threads_that_share_many_directories_and_a_large_one_miss_nothing() {
+    let (dir, _) = copy();
+    let names =
+        Vec::from_iter((0..5_000).map(|n| format!("d{}/{n}", if n < 4_900 { 0 } else { n })));
+    for name in names.iter().map(|name| dir.path().join(name)) {
+        fs::create_dir_all(name.parent().expect("it has one")).expect("mkdir");
+        fs::write(name, b"").expect("write");
+    }
+    let places = ReplicatedDirectories::new([(
+        open_root(dir.path()).expect("open"),
+        ExcludedEntries::default(),
+    )]);
+    let known = known_now(numbers(&places));
+    let mut expected = BTreeSet::new();
+    for name in names.iter().step_by(7) {
+        fs::write(dir.path().join(name), b"changed").expect("write");
+        let file = Location::new(0, name.as_bytes());
+        expected.extend([MarkedItem::Attributes { at: file.clone() }, MarkedItem::File { file }]);
+    }
+    let mut search = UnseenChangeSearch::new(places, known);
+    while !search.go_on(SLICE) {}
+    assert_eq!(search.found, expected);
 }
 
 #[test]
