@@ -37,11 +37,16 @@ pub use outgoing::OutgoingFrame;
 use outgoing::OutgoingQueue;
 
 /// Bytes read from the socket in one go.
-const READ_BYTES: usize = 256 << 10;
-/// Bytes that one [`StreamConnection::fill`] takes at most, so that one loop round stays short.
-const FILL_BYTES_MAX: usize = 1 << 20;
+const READ_BYTES: usize = 128 << 10;
+/// Bytes after which one [`StreamConnection::fill`] ends: they are used while the processor's second
+/// cache has them.
+const FILL_BYTES_MAX: usize = 64 << 10;
 /// Plain bytes handed to TLS before it must have written them.
 const TLS_CHUNK: usize = 128 << 10;
+/// Length of the source's TLS records. No multiple of a page: buffers of 16 KiB come to lie a few
+/// bytes more than whole pages apart, and between such the C library copies 25 times slower on AMD's
+/// Zen 3 (measured: 1.6 against 40 GB/s).
+const RECORD_BYTES: usize = 15_000;
 /// Silence of the network after which the kernel gives the connection up.
 #[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -131,7 +136,9 @@ impl StreamConnection {
         let session = match security {
             ConnectionSecurity::Plain => StreamSession::Plain,
             ConnectionSecurity::Tls { server, peer, .. } => {
-                let tls = ServerConnection::new(Arc::clone(server)).map_err(io::Error::other)?;
+                let mut server = rustls::ServerConfig::clone(server);
+                server.max_fragment_size = Some(RECORD_BYTES);
+                let tls = ServerConnection::new(Arc::new(server)).map_err(io::Error::other)?;
                 StreamSession::Server { tls: Box::new(tls), peer: peer.clone(), verified: false }
             }
         };
@@ -300,6 +307,8 @@ impl StreamConnection {
                 // What arrived before the end counts: the next call reports the end.
                 Ok(0) | Err(_) if self.input.len() > before => break,
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                // The socket is empty: asking again would only say so.
+                Ok(count) if count < READ_BYTES => break,
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
