@@ -1,6 +1,6 @@
 //! The node table outside the daemon: a memory file that a holder keeps while a daemon restarts.
 //!
-//! A slot has 64 bytes or a multiple. It is written whole before its tag makes it valid, and a
+//! A slot has 64 bytes or a multiple. Its tag makes it valid only when it is whole, and a
 //! killed process stops between two writes, so what a later daemon reads is never torn. What may be
 //! missing is the last change; the kernel sends the request that made it again.
 //!
@@ -180,12 +180,16 @@ impl InodeTable {
         }
         let len = FIXED_BYTES + name.len();
         bytes.get_mut(FIXED_BYTES..len).ok_or(Errno::NAMETOOLONG)?.copy_from_slice(name);
-        // The whole slot first, so that the file always ends at a slot's end; then the tag.
+        // The whole slot, so that the file always ends at a slot's end.
         let whole = usize::from(units) * UNIT_BYTES;
         let mut padded = [0u8; 320];
         padded[..len].copy_from_slice(&bytes[..len]);
-        self.write(&padded[..whole], Self::position(slot))?;
-        self.write(&[tag], Self::position(slot))?;
+        // A killed process may stop a write between two pages; one unit never lies across two.
+        if units > 1 {
+            self.write(&padded[..whole], Self::position(slot))?;
+        }
+        padded[0] = tag;
+        self.write(&padded[..UNIT_BYTES], Self::position(slot))?;
         Ok(slot)
     }
 
