@@ -202,8 +202,18 @@ pub enum ReplicatedKind {
     Block,
 }
 
+/// `directwrites=` of `<replicated>`: how threads write past the cache (`O_DIRECT`) into one file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub enum DirectWrites {
+    /// One after the other.
+    #[default]
+    Serial,
+    /// At the same time. Every `open` and every write through the cache costs more.
+    Parallel,
+}
+
 /// `<replicated>`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicatedConfig {
     /// Absolute path.
     pub dir: PathBuf,
@@ -214,6 +224,9 @@ pub struct ReplicatedConfig {
     pub excluded_names: Vec<String>,
     /// `<tocheck path>`: must exist before replication starts.
     pub to_check: Vec<PathBuf>,
+    /// No decision depends on it, so it stays out of journals; signatures append it.
+    #[serde(skip)]
+    pub direct: DirectWrites,
 }
 
 /// `<user>`.

@@ -28,9 +28,14 @@ pub fn revision(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
 }
 
 fn digest_with_later_fields(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
-    match module.rfs.as_ref().map(|rfs| rfs.disk).filter(|disk| *disk != Default::default()) {
-        Some(disk) => digest(&(cluster, module, disk)),
-        None => digest(&(cluster, module)),
+    let Some(rfs) = &module.rfs else { return digest(&(cluster, module)) };
+    let direct = Vec::from_iter(rfs.directories.iter().map(|directory| directory.direct));
+    if direct.iter().any(|direct| *direct != Default::default()) {
+        digest(&(cluster, module, rfs.disk, direct))
+    } else if rfs.disk != Default::default() {
+        digest(&(cluster, module, rfs.disk))
+    } else {
+        digest(&(cluster, module))
     }
 }
 

@@ -245,7 +245,7 @@ fn rfs(directory: &Path, contract: BarrierAcknowledgement, write: WriteMode) -> 
             dir: directory.to_owned(),
             excluded_paths: Vec::new(),
             excluded_names: Vec::new(),
-            to_check: Vec::new(),
+            ..ReplicatedConfig::default()
         }],
         ..RfsConfig::default()
     }

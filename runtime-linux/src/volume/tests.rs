@@ -83,7 +83,7 @@ impl Node {
                 dir: dir.clone(),
                 excluded_paths: vec![PathBuf::from("scratch")],
                 excluded_names: vec![r"\.tmp$".into()],
-                to_check: Vec::new(),
+                ..ReplicatedConfig::default()
             }],
         };
         let settings = VolumeSettings {

@@ -133,7 +133,7 @@ mod tests {
             dir: dir.path().to_owned(),
             excluded_paths: Vec::new(),
             excluded_names: vec![r"\.tmp$".into()],
-            to_check: Vec::new(),
+            ..ReplicatedConfig::default()
         };
         let excluded = ExcludedEntries::new(&config).expect("an expression");
         let places = ReplicatedDirectories::new([(open_root(dir.path()).expect("open"), excluded)]);

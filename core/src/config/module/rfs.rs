@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use crate::config::{
     error::DiagnosticReport,
     module::{
-        BarrierAcknowledgement, ReplicatedConfig, ReplicatedKind, RfsConfig, VirtualDiskConfig,
-        WriteMode,
+        BarrierAcknowledgement, DirectWrites, ReplicatedConfig, ReplicatedKind, RfsConfig,
+        VirtualDiskConfig, WriteMode,
     },
     read::ElementReader,
     value::path_parts,
@@ -90,9 +90,11 @@ fn replicated(
     let dir = without_end(view.word("dir")?);
     let mut config = ReplicatedConfig {
         dir: PathBuf::from(dir),
-        excluded_paths: Vec::new(),
-        excluded_names: Vec::new(),
-        to_check: Vec::new(),
+        direct: match view.word("directwrites") {
+            Some("parallel") => DirectWrites::Parallel,
+            _ => DirectWrites::Serial,
+        },
+        ..ReplicatedConfig::default()
     };
     for view in view.children("notreplicated") {
         let (path, pattern) = (view.word("path"), view.word("regexpath"));

@@ -442,6 +442,13 @@ static REPLICATED: E = E::new("replicated", "One replicated directory.")
             "read_only",
             "The directory is read-only on the secondary.",
         ),
+        A::default(
+            "directwrites",
+            ValueKind::Choice(&["serial", "parallel"]),
+            "serial",
+            "`parallel`: threads may write into one file at once with `O_DIRECT`; each `open` and \
+             each write through the cache costs more. Linux only (Havre's own attribute).",
+        ),
     ])
     .children(&[&NOTREPLICATED, &TOCHECK]);
 

@@ -43,3 +43,11 @@ fn attributes_of_virtual_disks_count_only_where_they_differ_from_the_default() {
         .map(|text| signature(&pair(), &accepted(&text).value));
     assert!(plain == default && plain != block && plain != port && block != port);
 }
+
+#[test]
+fn direct_writes_count_only_where_they_differ_from_the_default() {
+    let [plain, default, parallel] = ["", "directwrites='serial'", "directwrites='parallel'"]
+        .map(|attribute| MIRROR.replace("<replicated", &format!("<replicated {attribute}")))
+        .map(|text| signature(&pair(), &accepted(&text).value));
+    assert!(plain == default && plain != parallel);
+}

@@ -38,7 +38,7 @@ impl Place {
             dir: self.dir(),
             excluded_paths: Vec::new(),
             excluded_names: Vec::new(),
-            to_check: Vec::new(),
+            ..ReplicatedConfig::default()
         };
         self.labels.begin(&[config], anew);
     }

@@ -12,7 +12,7 @@ fn config(paths: &[&str], names: &[&str]) -> ReplicatedConfig {
         dir: PathBuf::from("/data"),
         excluded_paths: paths.iter().map(PathBuf::from).collect(),
         excluded_names: names.iter().map(ToString::to_string).collect(),
-        to_check: Vec::new(),
+        ..ReplicatedConfig::default()
     }
 }
 

@@ -42,9 +42,8 @@ impl TestDaemon {
         let mut settings = BlockSettings::lone("shop", &site.place.image(), &notes, image::SYSTEM);
         settings.rfs.directories.push(ReplicatedConfig {
             dir: site.place.dir.clone(),
-            excluded_paths: Vec::new(),
-            excluded_names: Vec::new(),
             to_check: vec![FILE.into()],
+            ..ReplicatedConfig::default()
         });
         change(&mut settings);
         let news = Rc::<RefCell<String>>::default();
