@@ -14,8 +14,8 @@
 //! an answer of the same thread.
 //!
 //! Havre is the only writer beneath the mount, so the kernel may keep names, attributes and data
-//! for ever. The kernel opens and closes files without asking; POSIX and `flock` locks are its own
-//! business.
+//! for ever. The kernel opens and closes files without asking, unless direct writes are to be
+//! parallel; POSIX and `flock` locks are its own business.
 //!
 //! A session can be taken over by another process ([`FuseSession::resume`]) that has the
 //! descriptors of [`FuseSession::parts`]: see [`crate::holder`].
@@ -36,6 +36,7 @@ mod keeper;
 mod kept_back;
 mod names;
 mod notices;
+mod options;
 mod order;
 mod perform;
 mod prepare;
@@ -54,7 +55,7 @@ use std::{
 };
 
 use havre_core::{
-    config::module::WriteMode,
+    config::module::{DirectWrites, WriteMode},
     replication::record::{FileId, FileTime, Location},
 };
 use rustix::{
@@ -83,6 +84,7 @@ pub use self::{
     },
     keeper::{DescriptorKeeper, NoKeeper},
     kept_back::CacheCollector,
+    options::MountOptions,
 };
 use crate::volume::place::{ExcludedEntries, unnamed};
 
@@ -93,31 +95,6 @@ const BUFFER_BYTES: usize = WRITE_BYTES_MAX as usize + 4096;
 /// Modification times that are noted at most; then all are set. All of them may have to wait for a
 /// slow peer at once, and must leave room for the application's changes among the open operations.
 const NOTED_TIMES_MAX: usize = 1024;
-
-/// How a directory is served.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MountOptions {
-    /// Position of the directory in the module's configuration: the `root` of every location.
-    pub root: u8,
-    /// Whether the kernel keeps writes until a barrier ([`WriteMode::Back`]) or passes each on.
-    pub write: WriteMode,
-    /// Open descriptors kept at most. Default 4096.
-    pub descriptors_max: usize,
-    /// Whether `copy_file_range` becomes [one change] rather than reads and writes. Default off:
-    /// the peer's copy of the source may not be up to date yet.
-    ///
-    /// [one change]: havre_core::replication::record::ReplicatedChange::CopyRange
-    pub copy_range: bool,
-    /// Which daemon mounts: part of the mount's source. Default 0: no particular one.
-    pub owner: u64,
-}
-
-impl MountOptions {
-    /// The defaults for directory number `root`.
-    pub const fn new(root: u8, write: WriteMode) -> Self {
-        Self { root, write, descriptors_max: 4096, copy_range: false, owner: 0 }
-    }
-}
 
 /// What one [`FuseSession::turn`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,6 +136,8 @@ pub struct ServedFiles {
     data_len: Option<usize>,
     buffers: ReceiveBuffers,
     warnings: Vec<String>,
+    /// Whether opens are served, so that direct writes can be parallel.
+    serves_opens: bool,
     /// Whether the warning about an entry on another file system was given.
     foreign_told: bool,
     notices: NoticeSender,
@@ -201,7 +180,7 @@ impl FuseSession {
     }
 
     fn assemble(device: FuseDevice, mut tree: InodeTree, options: MountOptions) -> Self {
-        if options.write == WriteMode::Back {
+        if options.caches_writes() {
             tree.trust_kernel_with_times();
         }
         let device = Arc::new(device);
@@ -221,6 +200,7 @@ impl FuseSession {
             data_len: None,
             buffers: ReceiveBuffers::default(),
             warnings: Vec::new(),
+            serves_opens: options.direct == DirectWrites::Parallel,
             foreign_told: false,
             ending: None,
         };

@@ -7,12 +7,16 @@
 use std::{
     ops::Range,
     os::fd::{AsFd, AsRawFd as _},
+    time::{Duration, Instant},
 };
 
 use rustix::io::Errno;
 
 /// Bytes written by one call.
 const PIECE_BYTES: usize = 64 << 10;
+/// Bytes of a long write that go to the disk together, and how long starting that may take.
+const STRETCH_BYTES: u64 = 4 << 20;
+const START_MAX: Duration = Duration::from_millis(10);
 
 /// Writes `bytes` at `offset`; says how many were written, and why not all of them.
 pub(crate) fn write_at(file: impl AsFd, bytes: &[u8], offset: u64) -> (usize, Result<(), Errno>) {
@@ -30,6 +34,33 @@ pub(crate) fn write_at(file: impl AsFd, bytes: &[u8], offset: u64) -> (usize, Re
         }
     }
     (done, Ok(()))
+}
+
+/// Sends long writes to the disk stretch by stretch while the rest arrives, instead of all at the
+/// barrier.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyWriting {
+    /// The disk did not keep up, and the caller had to wait: until then the cache collects.
+    rests_until: Option<Instant>,
+}
+
+impl EarlyWriting {
+    /// Takes note of a write.
+    pub(crate) fn written(&mut self, file: impl AsFd, offset: u64, len: usize) {
+        let Some(stretch) = completed_stretch(offset, len) else { return };
+        let begun = Instant::now();
+        if self.rests_until.is_none_or(|until| begun >= until) {
+            start_writing(file, stretch);
+            let took = begun.elapsed();
+            self.rests_until = (took > START_MAX).then(|| begun + 20 * took);
+        }
+    }
+}
+
+/// The stretch of a file whose end a long write has reached.
+fn completed_stretch(offset: u64, len: usize) -> Option<Range<u64>> {
+    let end = (offset + len as u64) / STRETCH_BYTES * STRETCH_BYTES;
+    (len >= 2 * PIECE_BYTES && end > offset).then(|| end - STRETCH_BYTES..end)
 }
 
 /// Makes the kernel begin to write this part of a file to the disk. Nothing waits for it, and the
@@ -63,6 +94,16 @@ mod tests {
             assert!(fs::read(one)? == fs::read(other)?, "{len} bytes at {offset}");
         }
         Ok(())
+    }
+
+    #[test]
+    fn each_stretch_of_a_long_write_is_completed_once_and_none_by_short_ones() {
+        let stretches = |len: usize| {
+            let offsets = (0..2 * STRETCH_BYTES).step_by(len);
+            Vec::from_iter(offsets.filter_map(|offset| completed_stretch(offset, len)))
+        };
+        assert_eq!(stretches(200_000), [0..STRETCH_BYTES, STRETCH_BYTES..2 * STRETCH_BYTES]);
+        assert_eq!(stretches(4096), []);
     }
 
     #[test]

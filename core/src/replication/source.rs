@@ -209,6 +209,12 @@ impl ReplicationSource {
         !self.held.is_empty() && (matches!(self.mode, SourceState::Orphaned) || self.is_stalled())
     }
 
+    /// Whether anything waits until the target has what was shipped.
+    pub fn awaits_target(&self) -> bool {
+        let barriers = !self.awaiting_receipt.is_empty() || !self.awaiting_durable.is_empty();
+        barriers || !self.held.is_empty() || self.closing.is_some() || !self.ships()
+    }
+
     /// Number of the application's requests that are not completed.
     pub const fn open(&self) -> u32 {
         self.open

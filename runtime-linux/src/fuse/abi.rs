@@ -88,6 +88,7 @@ pub(super) mod init {
     pub(crate) const HANDLE_KILLPRIV_V2: u64 = 1 << 28;
     pub(crate) const SETXATTR_EXT: u64 = 1 << 29;
     pub(crate) const INIT_EXT: u64 = 1 << 30;
+    pub(crate) const DIRECT_IO_ALLOW_MMAP: u64 = 1 << 36;
     pub(crate) const HAS_RESEND: u64 = 1 << 39;
 }
 
@@ -117,6 +118,10 @@ pub(super) const WRITE_KILL_SUIDGID: u32 = 1 << 2;
 pub(super) const FSYNC_FDATASYNC: u32 = 1 << 0;
 /// SETXATTR: clear the set-group-id bit with an access control list.
 pub(super) const SETXATTR_ACL_KILL_SGID: u32 = 1 << 0;
+/// Reply to an open: reads and writes go past the page cache.
+pub(super) const FOPEN_DIRECT_IO: u32 = 1 << 0;
+/// Reply to an open: such writes into one file need not wait for each other.
+pub(super) const FOPEN_PARALLEL_DIRECT_WRITES: u32 = 1 << 6;
 /// Reply to an open: keep what the page cache has.
 pub(super) const FOPEN_KEEP_CACHE: u32 = 1 << 1;
 /// Notification: what is known of a node is out of date.

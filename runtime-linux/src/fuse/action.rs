@@ -55,7 +55,7 @@ pub(super) enum NotedTime {
 /// time of this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FileAction {
-    Write { node: u64, offset: u64, kill: bool, cached: bool, direct: bool },
+    Write { node: u64, offset: u64, kill: bool, cached: bool, direct: bool, data_only: bool },
     SetAttributes { node: u64, attributes: AttributeChange },
     TellTime { node: u64 },
     MakeNode { entry: DirectoryEntry, fresh: CreationAccess, rdev: u32, id: Option<FileId> },

@@ -124,6 +124,14 @@ impl Operation {
         self.changes.iter().any(ReplicatedChange::is_barrier)
     }
 
+    /// Whether a barrier leaves out attributes that are not needed to read the data back.
+    pub const fn syncs_data_only(&self) -> bool {
+        matches!(
+            self.action,
+            FileAction::Write { data_only: true, .. } | FileAction::Sync { data_only: true, .. }
+        )
+    }
+
     /// Position among all operations of this mount, counting up.
     pub const fn ticket(&self) -> u64 {
         self.ticket
@@ -183,7 +191,16 @@ pub struct PassThrough;
 
 impl Interceptor for PassThrough {
     fn submit(&mut self, files: &mut ServedFiles, operation: Operation) {
-        let applied = files.apply(operation);
+        let mut applied = files.apply(operation);
+        let operation = applied.operation();
+        // A write that is a barrier too.
+        if operation.is_barrier()
+            && operation.range.is_some()
+            && let Some(file) = operation.file().and_then(|file| files.descriptor(file.id))
+            && let Err(error) = rustix::fs::fsync(file)
+        {
+            applied.fail(error);
+        }
         files.reply(applied);
     }
 

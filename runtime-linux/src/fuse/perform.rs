@@ -235,7 +235,10 @@ impl ServedFiles {
             *len = u32::try_from(written).map_err(|_| Errno::FBIG)?;
         }
         self.tree.written(node, written);
-        if written > 0
+        if written > 0 && !cached {
+            // The application's own write, which has taken them away for good.
+            self.tree.has_no_capability(node);
+        } else if written > 0
             && let Some((name, value)) = self.tree.restore_capability(node)?
             && let Some(target) = self.target(node)
         {

@@ -1,7 +1,8 @@
 //! Turns a changing request into an [`Operation`]: what is asked, and which changes it means.
 
 use havre_core::replication::record::{
-    AccessRights, AllocateMode, FileId, FileTime, Location, NodeKind, RenameMode, ReplicatedChange,
+    AccessRights, AllocateMode, AttributeTarget, FileId, FileTime, Location, NodeKind, RenameMode,
+    ReplicatedChange,
 };
 use rustix::{
     fs::{FallocateFlags, RenameFlags},
@@ -246,17 +247,24 @@ impl ServedFiles {
         if len < WRITE_IN_BYTES + size as usize {
             return Err(Errno::INVAL);
         }
+        let (_, opened) = (reader.u64()?, reader.u32()?.cast_signed());
         let id = self.tree.file(node)?;
-        let change = ReplicatedChange::Write { id, offset, len: size };
+        let direct = flags & DIRECT_LOCKOWNER != 0;
+        let mut changes = vec![ReplicatedChange::Write { id, offset, len: size }];
+        // The kernel sends no sync after an asynchronous or a parallel direct write.
+        if direct && opened & libc::O_DSYNC != 0 {
+            changes.push(ReplicatedChange::Sync { target: Some(AttributeTarget::Id(id)) });
+        }
         let action = FileAction::Write {
             node,
             offset,
             kill: flags & WRITE_KILL_SUIDGID != 0,
             cached: flags & WRITE_CACHE != 0,
-            direct: flags & DIRECT_LOCKOWNER != 0,
+            direct,
+            data_only: opened & libc::O_SYNC != libc::O_SYNC,
         };
         let end = offset.saturating_add(u64::from(size));
-        let mut draft = OperationDraft::new(action, vec![change]).on(node, Some(offset..end));
+        let mut draft = OperationDraft::new(action, changes).on(node, Some(offset..end));
         let start = IN_HEADER_BYTES + WRITE_IN_BYTES;
         draft.payload = start..start + size as usize;
         Ok(draft)

@@ -2,17 +2,16 @@
 
 use std::mem::MaybeUninit;
 
-use havre_core::config::module::WriteMode;
 use rustix::{
-    fs::{RawDir, SeekFrom, Statx},
+    fs::{OFlags, RawDir, SeekFrom, Statx},
     io::Errno,
 };
 
 use super::{
     ServedFiles,
     abi::{
-        DIRECT_LOCKOWNER, IN_HEADER_BYTES, MAJOR, MINOR, ReplyEncoder, RequestHeader,
-        RequestReader, init, op,
+        DIRECT_LOCKOWNER, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES,
+        IN_HEADER_BYTES, MAJOR, MINOR, ReplyEncoder, RequestHeader, RequestReader, init, op,
     },
     attributes::{ENTRY_BYTES, put_absent, put_answer, put_entry, put_statx},
     device,
@@ -72,12 +71,22 @@ impl ServedFiles {
                 self.init(reader)
             }
             op::DESTROY | op::RELEASE | op::RELEASEDIR => Ok(()),
+            op::OPEN if self.serves_opens => self.open(reader),
             // "Not implemented" once: from then on the kernel opens and closes by itself, which
             // saves two round trips for each. A close is no barrier, so FLUSH is not wanted either.
             op::OPEN | op::OPENDIR | op::FLUSH => Err(Errno::NOSYS),
             // CREATE likewise: the kernel then makes files by MKNOD and needs no RELEASE for them.
             _ => Err(Errno::NOSYS),
         })
+    }
+
+    fn open(&mut self, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
+        let is_direct = OFlags::from_bits_retain(reader.u32()?).contains(OFlags::DIRECT);
+        let direct = if is_direct { FOPEN_DIRECT_IO | FOPEN_PARALLEL_DIRECT_WRITES } else { 0 };
+        self.out.put64(0);
+        self.out.put32(FOPEN_KEEP_CACHE | direct);
+        self.out.put32(0);
+        Ok(())
     }
 
     fn lookup(&mut self, parent: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
@@ -236,6 +245,10 @@ impl ServedFiles {
     fn get_xattr(&mut self, node: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
         let (size, _) = (reader.u32()? as usize, reader.u32()?);
         let name = reader.name()?;
+        // Asked before the first write to each file.
+        if self.tree.lacks_xattr(node, name) {
+            return Err(Errno::NODATA);
+        }
         let is_open = matches!(self.tree.kind(node)?, REGULAR | super::tree::DIRECTORY);
         let mut value = vec![0; size];
         let len = if is_open {
@@ -281,7 +294,7 @@ impl ServedFiles {
         const HOLE: u32 = 4;
         // The kernel's cache may hold data where the file still has a hole: without an answer
         // the kernel says that the whole file is data, which is always right.
-        if self.options.write == WriteMode::Back {
+        if self.options.caches_writes() {
             return Err(Errno::NOSYS);
         }
         let (_, offset, whence) = (reader.u64()?, reader.u64()?, reader.u32()?);
@@ -334,8 +347,9 @@ impl ServedFiles {
             | init::HANDLE_KILLPRIV_V2
             | init::SETXATTR_EXT
             | init::INIT_EXT
+            | init::DIRECT_IO_ALLOW_MMAP
             | init::HAS_RESEND;
-        if self.options.write == WriteMode::Back {
+        if self.options.caches_writes() {
             wanted |= init::WRITEBACK_CACHE;
         }
         if offered & init::HAS_RESEND == 0 {
@@ -344,6 +358,11 @@ impl ServedFiles {
                  restart of the daemon stops the application here, so swap before one"
                     .to_owned(),
             );
+        }
+        // Older kernels cannot map a file that is written in parallel, or not safely.
+        if offered & init::HAS_RESEND == 0 && std::mem::take(&mut self.serves_opens) {
+            let text = "directwrites=\"parallel\" needs Linux 6.9 or newer: remove it here";
+            self.warnings.push(text.to_owned());
         }
         self.warnings.extend(device::request_timeouts());
         let flags = wanted & offered;

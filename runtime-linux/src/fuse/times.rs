@@ -1,8 +1,6 @@
 //! With the write-back cache the kernel reports modification times late: notes them, and sets them
 //! on the files beneath.
 
-use havre_core::config::module::WriteMode;
-
 use super::{
     FuseSession, ServedFiles,
     abi::{IN_HEADER_BYTES, RequestHeader, RequestReader, fattr, op},
@@ -56,7 +54,7 @@ impl FuseSession {
     /// Returns whether the request has been answered.
     pub(super) fn note_time(&mut self, header: &RequestHeader, request: &[u8]) -> bool {
         const ONLY: u32 = fattr::MTIME | fattr::CTIME | fattr::FH | fattr::LOCKOWNER;
-        if header.opcode != op::SETATTR || self.files.options.write != WriteMode::Back {
+        if header.opcode != op::SETATTR || !self.files.options.caches_writes() {
             return false;
         }
         let body = request.get(IN_HEADER_BYTES..).unwrap_or_default();

@@ -445,8 +445,13 @@ fn is_regular(file: BorrowedFd<'_>) -> io::Result<bool> {
 }
 
 fn set_access_open(file: BorrowedFd<'_>, access: AccessRights) -> io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(access.uid), Gid::from_raw(access.gid));
-    rustix::fs::fchown(file, Some(uid), Some(gid))?;
+    let have = rustix::fs::fstat(file)?;
+    if (have.st_uid, have.st_gid) != (access.uid, access.gid) {
+        let (uid, gid) = (Uid::from_raw(access.uid), Gid::from_raw(access.gid));
+        rustix::fs::fchown(file, Some(uid), Some(gid))?;
+    } else if have.st_mode & 0o7777 == u32::from(access.mode) {
+        return Ok(());
+    }
     Ok(rustix::fs::fchmod(file, Mode::from_raw_mode(u32::from(access.mode)))?)
 }
 

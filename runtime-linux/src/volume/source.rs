@@ -50,6 +50,7 @@ use crate::{
 };
 
 mod copying;
+mod cork;
 mod crossing;
 mod flushing;
 mod intake;
@@ -62,6 +63,7 @@ mod strangers;
 mod yielding;
 
 use copying::ItemCopying;
+use cork::StreamCork;
 use flushing::Flushing;
 use intake::Intake;
 use shipping::Shipping;
@@ -106,6 +108,7 @@ pub(super) struct SourceDataPath {
     syncer: HelperThread<SourceReport>,
     shipping: Shipping,
     peer: TargetConnection,
+    cork: StreamCork,
     copying: ItemCopying,
     /// What the loop is to be told.
     pub(super) news: Vec<VolumeNews>,
@@ -164,6 +167,7 @@ impl SourceDataPath {
                     syncer,
                     shipping: Shipping::default(),
                     peer: TargetConnection::new(settings.link()),
+                    cork: StreamCork::default(),
                     copying,
                     news: Vec::new(),
                     finished: Vec::new(),
@@ -203,7 +207,10 @@ impl SourceDataPath {
         for (index, config) in settings.rfs.directories.iter().enumerate() {
             let root = u8::try_from(index).map_err(|_| "more than 256 replicated directories")?;
             let explain = |error: Errno| format!("{}: {error}", config.dir.display());
-            let options = MountOptions::new(root, settings.rfs.write);
+            let options = MountOptions {
+                direct: config.direct,
+                ..MountOptions::new(root, settings.rfs.write)
+            };
             let mut session = mounting::open(settings, &config.dir, options)?;
             let parts = session.parts().map_err(explain)?;
             let excluded = ExcludedEntries::new(config)?;
@@ -329,12 +336,21 @@ impl SourceDataPath {
     /// The loop was woken: any descriptor may be ready.
     pub(super) fn woken(&mut self) {
         self.peer.look();
+        self.cork.listen();
+    }
+
+    /// The loop is about to sleep: nothing more will come to be sent together. Says whether that has
+    /// given it something to do.
+    pub(super) fn rest(&mut self) -> bool {
+        let was_connected = self.peer.connection.is_some();
+        self.flush_peer();
+        was_connected != self.peer.connection.is_some()
     }
 
     /// Does what can be done now; says whether it did anything.
     pub(super) fn turn(&mut self) -> bool {
         let mut active = self.take_requests();
-        let served = active;
+
         active |= self.take_flushes();
         active |= self.take_reports();
         active |= self.take_unseen() | self.take_strangers();
@@ -346,9 +362,7 @@ impl SourceDataPath {
             self.run();
         }
         let now = clock::now();
-        if served {
-            self.copying.yielding.served(now);
-        }
+
         active |= self.take_copied(now);
         let late = self.machine.deadline().is_some_and(|deadline| deadline <= now);
         if late {
@@ -362,7 +376,9 @@ impl SourceDataPath {
             self.settle_at = Some(now + SETTLE_PERIOD);
         }
         self.start_copies();
-        self.flush_peer();
+        if self.machine.awaits_target() || !self.cork.holds(now) {
+            self.flush_peer();
+        }
         active | self.start_flushes()
     }
 
@@ -441,6 +457,7 @@ impl SourceDataPath {
                 if let ToTarget::Progress(counted) = &mut message {
                     *counted = self.copying.progress(*counted);
                 }
+                self.cork.pull();
                 self.shipping.send(&message, &mut self.peer);
             }
             SourceAction::ShipItem { seq, .. } => self.ship_step(seq),
@@ -478,6 +495,7 @@ impl SourceDataPath {
         }
         let applied = files.apply(operation);
         self.note_applied(marks, applied.operation());
+        self.flushing.changed();
         let ended = match (applied.error(), applied.changes().is_empty()) {
             (None, _) => ApplyOutcome::Changed,
             (Some(_), true) => ApplyOutcome::Refused,
@@ -490,7 +508,7 @@ impl SourceDataPath {
             self.shipping.cross(ticket, &applied, &mut self.places);
         }
         self.pending.insert(ticket, PendingOperation::Done(root, applied));
-        if self.flushing.hurried == Some(ticket) && ended == ApplyOutcome::Changed {
+        if ended == ApplyOutcome::Changed {
             self.hurry(ticket);
         }
         self.input(SourceInput::Applied { ticket, applied: ended });

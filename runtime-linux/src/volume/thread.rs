@@ -192,6 +192,11 @@ impl VolumeThread {
             if active {
                 idle.active(now);
             } else if idle.rests(now) {
+                if let Some(DataPathRole::Source(source)) = &mut self.role
+                    && source.rest()
+                {
+                    continue;
+                }
                 let mounts_changed = self.sleep(!later.is_empty() && self.asked.is_none());
                 if let Some(DataPathRole::Source(source)) = &mut self.role {
                     source.woken();

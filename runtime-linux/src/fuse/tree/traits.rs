@@ -47,6 +47,12 @@ impl InodeTree {
         }
     }
 
+    /// Whether a node is known not to have this extended attribute.
+    pub(in crate::fuse) fn lacks_xattr(&self, number: u64, name: &[u8]) -> bool {
+        let lacks = |node: &super::FileInode| matches!(node.capability, Some(None));
+        name == CAPABILITY.as_bytes() && self.nodes.get(&number).is_some_and(lacks)
+    }
+
     /// Reads a file's capabilities before a write, which will take them away beneath.
     pub(in crate::fuse) fn look_for_capability(&mut self, number: u64) -> Result<(), Errno> {
         if self.nodes.get(&number).is_some_and(|node| node.capability.is_none()) {

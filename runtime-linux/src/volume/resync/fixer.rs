@@ -21,13 +21,16 @@ use super::{
         digest, entry_at, open_file, region_digests, size_of, small_digest, split_xattrs, xattrs_at,
     },
 };
-use crate::volume::{
-    apply::{
-        attributes::{remove_xattr_at, set_mode_at, set_owner_at, set_xattr_at, timestamps},
-        device,
+use crate::{
+    pieces::EarlyWriting,
+    volume::{
+        apply::{
+            attributes::{remove_xattr_at, set_mode_at, set_owner_at, set_xattr_at, timestamps},
+            device,
+        },
+        place::{EntryInDirectory, ReplicatedDirectories, is_absent},
+        tree,
     },
-    place::{EntryInDirectory, ReplicatedDirectories, is_absent},
-    tree,
 };
 
 mod writing;
@@ -54,6 +57,7 @@ pub struct StepPerformer {
     empty: HashSet<Location>,
     /// The file that is being written.
     open: Option<RewrittenFile>,
+    early: EarlyWriting,
     /// Entries of the directory that is being listed.
     listed: Option<(Location, Vec<Vec<u8>>)>,
 }

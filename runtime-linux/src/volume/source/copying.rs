@@ -86,7 +86,7 @@ pub(super) struct ItemCopying {
     places: ReplicatedDirectories,
     waker: Arc<Waker>,
     pub(super) changes: MarkedChanges,
-    pub(super) yielding: CopyYield,
+    yielding: CopyYield,
     pub(super) paused_until: Option<Instant>,
     /// The step that the machine is being told of.
     pub(super) step: Option<EncodedStep>,
@@ -186,11 +186,18 @@ impl SourceDataPath {
         self.input(SourceInput::Resync(ResyncInput::Items { items, last: true }));
     }
 
-    /// From when on the next steps may be shipped.
-    fn copy_resumes_at(&self) -> Instant {
-        let capped = self.machine.copy_resumes_at();
-        let yielded = self.machine.is_in_first_pass().then(|| self.copying.yielding.resumes_at());
-        capped.max(yielded.unwrap_or(capped))
+    /// The application has made requests.
+    pub(super) fn note_served(&mut self, requests: u32) {
+        if self.machine.is_in_first_pass() {
+            self.copying.yielding.served(clock::now(), requests);
+        }
+    }
+
+    /// Until when no step is shipped: for the cap, or for the application.
+    fn copy_pause(&mut self, now: Instant) -> Option<Instant> {
+        let capped = Some(self.machine.copy_resumes_at()).filter(|until| *until > now);
+        let yields = self.machine.is_in_first_pass();
+        capped.max(yields.then(|| self.copying.yielding.pause(now)).flatten())
     }
 
     /// Takes one report of the thread, so that the application is served in between.
@@ -199,7 +206,7 @@ impl SourceDataPath {
         self.copying.reader.result();
         // A report that is left in the channel stops the thread that reads; an acknowledgement or
         // the deadline wakes this one.
-        self.copying.paused_until = Some(self.copy_resumes_at()).filter(|until| *until > now);
+        self.copying.paused_until = self.copy_pause(now);
         let may = self.machine.has_room() && self.copying.paused_until.is_none();
         let report = may.then(|| self.copying.round.reports.try_recv().ok()).flatten();
         let active = report.is_some();
@@ -207,8 +214,6 @@ impl SourceDataPath {
             Some(CopyingReport::Steps { item, steps, passed }) => {
                 self.copying.round.meter.passed += passed;
                 steps.into_iter().for_each(|step| self.take_step(item, step));
-                self.flush_peer();
-                self.copying.yielding.copied(now, clock::now());
             }
             Some(CopyingReport::Done { items, tally }) => self.take_done(&items, tally),
             Some(CopyingReport::Failed { error }) => {

@@ -5,7 +5,13 @@
 //! write goes to the disk at once, while the application is still on its way to the barrier, and
 //! the target syncs when it has received it.
 
-use std::{collections::HashMap, io, os::fd::OwnedFd, sync::Arc, time::Instant};
+use std::{
+    collections::HashMap,
+    io,
+    os::fd::OwnedFd,
+    sync::{Arc, Weak},
+    time::Instant,
+};
 
 use havre_core::replication::{
     record::{FileId, ReplicatedChange},
@@ -17,7 +23,7 @@ use rustix::io::Errno;
 use super::{PendingOperation, SourceDataPath, SourceReport};
 use crate::{
     fuse::{DirectCall, Operation},
-    pieces::start_writing,
+    pieces::{EarlyWriting, start_writing},
     volume::{identity::global, uring::FlushRing},
 };
 
@@ -35,6 +41,10 @@ pub(super) struct Flushing {
     habits: HashMap<FileId, Habit>,
     /// The last write, if a barrier is expected to follow it.
     pub(super) hurried: Option<RequestTicket>,
+    early: EarlyWriting,
+    /// The file whose data were synced last, if nothing has changed since. The kernel follows
+    /// some writes that were barriers with a sync of its own.
+    clean: Weak<OwnedFd>,
 }
 
 /// How a file is used.
@@ -54,6 +64,8 @@ impl Flushing {
             pace: SyncPace::default(),
             habits: HashMap::new(),
             hurried: None,
+            early: EarlyWriting::default(),
+            clean: Weak::new(),
         }
     }
 
@@ -73,13 +85,18 @@ impl Flushing {
             [ReplicatedChange::Sync { .. }] => {
                 if let Some(habit) = self.habits.get_mut(&id) {
                     let single = habit.single.saturating_add(1).min(HABIT);
-                    *habit =
-                        Habit { writes: 0, single: if habit.writes == 1 { single } else { 0 } };
+                    let single = if habit.writes == 1 { single } else { 0 };
+                    *habit = Habit { writes: 0, single };
                 }
                 false
             }
             _ => false,
         }
+    }
+
+    /// Something was applied to the copy.
+    pub(super) fn changed(&mut self) {
+        self.clean = Weak::new();
     }
 
     /// Forgets how a file was used.
@@ -89,15 +106,18 @@ impl Flushing {
 }
 
 impl SourceDataPath {
-    /// Starts writing a change to the disk that has only reached the cache.
+    /// Starts writing a change to the disk that has only reached the cache, if a barrier is expected
+    /// or it is part of a long write.
     pub(super) fn hurry(&mut self, ticket: RequestTicket) {
         let Some(PendingOperation::Done(root, applied)) = self.pending.get(&ticket) else { return };
         let operation = applied.operation();
-        if let (Some(file), Some(range)) = (operation.file(), operation.range()) {
-            let (id, range) = (file.id, range.clone());
-            if let Some(open) = self.sessions[usize::from(*root)].files().descriptor(id) {
-                start_writing(&open, range);
-            }
+        let (Some(file), Some(range)) = (operation.file(), operation.range()) else { return };
+        let files = self.sessions[usize::from(*root)].files();
+        let Some(open) = files.descriptor(file.id) else { return };
+        if self.flushing.hurried == Some(ticket) {
+            start_writing(&open, range.clone());
+        } else {
+            self.flushing.early.written(&open, range.start, operation.payload().len());
         }
     }
 
@@ -117,7 +137,8 @@ impl SourceDataPath {
             PendingOperation::Done(root, applied) => {
                 let id = applied.operation().file().map(|file| file.id);
                 let files = self.sessions[usize::from(*root)].files();
-                (*root, id.and_then(|id| files.descriptor(id)).map(|file| (file, false)))
+                let data_only = applied.operation().syncs_data_only();
+                (*root, id.and_then(|id| files.descriptor(id)).map(|file| (file, data_only)))
             }
         };
         let pending = match pending {
@@ -127,10 +148,14 @@ impl SourceDataPath {
             other => other,
         };
         self.pending.insert(ticket, pending);
+
         let Some((file, data_only)) = file else {
             let synced = self.places.root(root).map(|dir| self.trust.sync(dir));
             return self.flushed(ticket, synced.unwrap_or(Ok(())));
         };
+        if data_only && self.flushing.clean.as_ptr() == Arc::as_ptr(&file) {
+            return self.flushed(ticket, Ok(()));
+        }
         self.flushing.ordered.push((ticket, file, data_only));
     }
 
@@ -146,6 +171,9 @@ impl SourceDataPath {
             let begun = Instant::now();
             let result = self.trust.sync_file(file, *data_only);
             self.flushing.pace.took(begun.elapsed());
+            if result.is_ok() {
+                self.flushing.clean = Arc::downgrade(file);
+            }
             self.flushed(*ticket, result);
             self.run();
             return true;

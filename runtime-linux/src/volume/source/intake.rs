@@ -39,7 +39,10 @@ impl SourceDataPath {
         for index in 0..self.sessions.len() {
             self.intake.root = u8::try_from(index).unwrap_or(u8::MAX);
             let turn = self.sessions[index].turn(&mut self.intake);
-            active |= matches!(turn, TurnOutcome::Handled(_));
+            if let TurnOutcome::Handled(requests) = turn {
+                active = true;
+                self.note_served(requests);
+            }
             self.take_intake();
             if turn == TurnOutcome::Ended && !self.gone.contains(&index) {
                 self.mount_ended(index);

@@ -31,6 +31,9 @@ impl SourceDataPath {
             self.news.push(VolumeNews::Trouble { reason });
         }
         let Some(connection) = &mut self.peer.connection else { return active };
+        if !self.cork.listens(now) && !self.machine.awaits_target() && !active {
+            return false;
+        }
         match connection.fill() {
             Ok(came) => active |= came,
             Err(error) => {
@@ -99,6 +102,7 @@ impl SourceDataPath {
     }
 
     pub(super) fn flush_peer(&mut self) {
+        self.cork.flushed();
         let Some(connection) = &mut self.peer.connection else { return };
         if let Err(error) = connection.flush() {
             self.lose_peer(&format!("the connection broke: {error}"));

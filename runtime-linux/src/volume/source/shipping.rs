@@ -337,6 +337,12 @@ impl SourceDataPath {
                 (change, payload)
             }
         };
+        match &payload {
+            FramePayload::Copied(bytes) if self.flushing.hurried != Some(ticket) => {
+                self.cork.add(change.len() + bytes.len())
+            }
+            _ => self.cork.pull(),
+        }
         let element = StreamElement::Change { change, sync };
         self.shipping.send_element(seq, element, payload, &mut self.peer);
         if prefix.impossible {

@@ -60,7 +60,13 @@ impl StepPerformer {
         bytes: &[u8],
     ) -> io::Result<()> {
         self.keep_copy(places, file)?;
-        write_all(self.shut_file(places, file)?, bytes, offset)
+        let mut early = std::mem::take(&mut self.early);
+        let open = self.shut_file(places, file)?;
+        write_all(open, bytes, offset)?;
+        // The copy is not done before the disk has it.
+        early.written(open, offset, bytes.len());
+        self.early = early;
+        Ok(())
     }
 
     pub(super) fn zero(
