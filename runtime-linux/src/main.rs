@@ -64,8 +64,8 @@ impl Commands for LinuxCommands {
         demo::run(args)
     }
 
-    fn bench(&self, args: &[OsString]) -> Result<ExitCode> {
-        bench::run(&["bench".into()], args)
+    fn bench(&self, state_dir: &Path, args: &[OsString]) -> Result<ExitCode> {
+        bench::run(&["bench".into()], state_dir, args)
     }
 
     fn lab(&self, args: &[OsString]) -> Result<ExitCode> {

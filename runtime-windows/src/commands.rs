@@ -99,7 +99,7 @@ impl Commands for WindowsCommands {
         linux_only("demo")
     }
 
-    fn bench(&self, _: &[OsString]) -> Result<ExitCode> {
+    fn bench(&self, _: &Path, _: &[OsString]) -> Result<ExitCode> {
         linux_only("bench")
     }
 

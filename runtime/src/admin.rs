@@ -18,6 +18,7 @@ pub mod thread;
 pub use self::about::NodeDescription;
 #[cfg(windows)]
 pub use self::local::PipeMaker;
+pub use self::local::socket;
 pub use self::model::{
     ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict, NodeNames, NodeSnapshot,
     RemovedModule, StagedConfiguration, VerdictSentences,

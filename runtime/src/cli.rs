@@ -90,7 +90,7 @@ pub trait Commands {
     fn demo(&self, args: &DemoArgs) -> Result<ExitCode>;
 
     /// `havre bench`; `args` are the words after it.
-    fn bench(&self, args: &[OsString]) -> Result<ExitCode>;
+    fn bench(&self, state_dir: &Path, args: &[OsString]) -> Result<ExitCode>;
 
     /// `havre lab`; `args` are the words after it.
     fn lab(&self, args: &[OsString]) -> Result<ExitCode>;
@@ -313,7 +313,12 @@ enum CommandArguments {
     #[command(after_help = selftest::EXAMPLES)]
     Selftest(SelftestArgs),
     /// Measure the replicated directory against the native one.
-    #[command(after_help = "As root. Example: havre bench /srv/a --target /srv/b --rounds 3")]
+    #[command(
+        disable_help_flag = true,
+        after_help = "As root; `havre bench --help` has the options. Examples:\n  \
+        havre bench /srv/a --target /srv/b\n  havre bench /srv/a --remote node2\n  \
+        havre bench copies /srv/a --target /srv/b"
+    )]
     Bench(PassedArguments),
     /// Try a module against faults, or play scenario files, on real daemons in namespaces.
     #[command(
@@ -494,7 +499,7 @@ fn execute_on<C: Commands>(
         }
         CommandArguments::Demo(args) => commands.demo(args),
         CommandArguments::Selftest(args) => commands.selftest(args),
-        CommandArguments::Bench(args) => commands.bench(&args.words),
+        CommandArguments::Bench(args) => commands.bench(dir, &args.words),
         CommandArguments::Lab(args) => commands.lab(&args.words),
         CommandArguments::Holder(args) => commands.holder(&args.words),
     }

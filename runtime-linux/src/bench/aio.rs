@@ -14,7 +14,7 @@ use std::{
 /// `IOCB_CMD_PWRITE`.
 const WRITE: u16 = 1;
 /// Bytes of one write, and their alignment.
-pub(super) const BLOCK: usize = 4096;
+pub(crate) const BLOCK: usize = 4096;
 
 /// `struct iocb`, little-endian.
 #[repr(C)]
@@ -85,31 +85,31 @@ impl Drop for SubmissionContext {
 }
 
 /// Memory that starts at a multiple of [`BLOCK`].
-pub(super) struct AlignedBlock {
+pub(crate) struct AlignedBlock {
     memory: Vec<u8>,
     start: usize,
 }
 
 impl AlignedBlock {
     /// One block of `byte`s.
-    pub(super) fn new(byte: u8) -> Self {
+    pub(crate) fn new(byte: u8) -> Self {
         let memory = vec![byte; 2 * BLOCK];
         let start = memory.as_ptr().align_offset(BLOCK);
         Self { memory, start }
     }
 
-    pub(super) fn block(&self) -> &[u8] {
+    pub(crate) fn block(&self) -> &[u8] {
         &self.memory[self.start..self.start + BLOCK]
     }
 
-    pub(super) fn block_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn block_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..self.start + BLOCK]
     }
 }
 
 /// When the next writes start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WriteRhythm {
+pub(crate) enum WriteRhythm {
     /// Each as soon as another has ended.
     Steady,
     /// All together, once those before have ended and were flushed.
@@ -117,7 +117,7 @@ pub(super) enum WriteRhythm {
 }
 
 /// Writes blocks at the given offsets with `depth` of them under way; operations per second.
-pub(super) fn write(
+pub(crate) fn write(
     file: &File,
     depth: usize,
     rhythm: WriteRhythm,

@@ -12,7 +12,7 @@ use havre_runtime::{
 
 use super::{
     BenchmarkPlan,
-    site::{PORT, get_in_sync},
+    paths::{PORT, get_in_sync},
     work::{BenchmarkWork, FILE_BYTES, Offsets, SEQUENTIAL_BYTES, repeat},
 };
 use crate::{image, lab::cable::Cable};

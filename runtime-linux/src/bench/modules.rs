@@ -21,7 +21,11 @@ use havre_core::{
     status::{ModuleStatus, Phase, State},
 };
 
-use super::guest::{self, GuestFigures, GuestImage, GuestNotes};
+use super::{
+    guest::{self, GuestFigures, GuestImage, GuestNotes},
+    machine::{self, processor_time, status_of},
+    parse,
+};
 use crate::lab::{
     Lab,
     cluster::{Cluster, ClusterSpec, ModuleSpec},
@@ -31,8 +35,6 @@ use crate::lab::{
 /// How long one phase may take.
 const LIMIT: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(5);
-/// Clock ticks per second, the kernel's unit of processor time (`sysconf(_SC_CLK_TCK)`).
-const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Runs many modules at once on two real daemons and measures what that takes.
 #[derive(Debug, Parser)]
@@ -127,13 +129,9 @@ impl fmt::Display for ModulesFigures {
 /// # Errors
 /// Not root, or a phase takes too long; the text gives the states of the modules.
 pub fn run(words: &[OsString]) -> Result<ExitCode> {
-    let name = OsString::from("havre bench modules");
-    let arguments = match ModulesArguments::try_parse_from(std::iter::once(&name).chain(words)) {
+    let arguments: ModulesArguments = match parse("havre bench modules", words)? {
         Ok(arguments) => arguments,
-        Err(error) => {
-            error.print()?;
-            return Ok(ExitCode::from(if error.use_stderr() { 2 } else { 0 }));
-        }
+        Err(code) => return Ok(code),
     };
     let directory = LaboratoryDirectory::create("modules", false)?;
     let plan = ModulesPlan {
@@ -145,7 +143,7 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
             filled_mib: arguments.filled.unwrap_or(size_mib),
         }),
     };
-    println!("{}", super::machine());
+    println!("{}", machine::description());
     if let Some(image @ GuestImage { size_mib, filled_mib }) = plan.image {
         ensure_room(directory.path(), plan.count, image)?;
         println!("writing and copying images of {size_mib} MiB, {filled_mib} MiB of data in each");
@@ -203,9 +201,9 @@ pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<Mo
 
     guests.iter().try_for_each(GuestNotes::begin_load)?;
     let pid = cluster.daemon_pid(0).context("the daemon runs")?;
-    let (before, looked) = (processor_ticks(pid)?, Instant::now());
+    let (before, looked) = (processor_time(pid)?, Instant::now());
     std::thread::sleep(plan.idle);
-    let used = processor_ticks(pid)?.saturating_sub(before) as f64 / TICKS_PER_SECOND;
+    let used = processor_time(pid)?.saturating_sub(before).as_secs_f64();
     let idle_share = used / looked.elapsed().as_secs_f64();
     let (resident_bytes, threads) = (1024 * status_of(pid, "VmRSS:")?, status_of(pid, "Threads:")?);
 
@@ -382,21 +380,4 @@ fn fail_over(cluster: &mut Cluster, mirrors: usize) -> Result<Vec<Duration>> {
     let mut taken: Vec<Duration> = taken.into_values().collect();
     taken.sort();
     Ok(taken)
-}
-
-/// Processor time of a process so far, all threads, in ticks.
-fn processor_ticks(pid: u32) -> Result<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the daemon runs")?;
-    // The name before may hold any character; user and system time are fields 14 and 15.
-    let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3).and_then(|f| f.parse::<u64>().ok());
-    Ok(field(14).context("user time")? + field(15).context("system time")?)
-}
-
-fn status_of(pid: u32, name: &str) -> Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).context("the daemon runs")?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name));
-    let value = line.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
-    value.with_context(|| name.to_owned())
 }

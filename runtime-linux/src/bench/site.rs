@@ -1,43 +1,27 @@
 //! Directories to work in: plain, behind the mount alone, replicated.
-//!
-//! Source and target are data paths of this process, each in a network namespace of its own; a
-//! virtual Ethernet cable joins the two.
 
 use std::{
-    fs, io,
-    net::SocketAddr,
+    fs,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::JoinHandle,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use havre_core::{
-    config::module::{BarrierAcknowledgement, ReplicatedConfig, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeNews, VolumeRequest},
-    generation::{Generation, Origin},
-    ids::{ModuleId, NodeId},
-};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use tokio::sync::mpsc::UnboundedReceiver;
-
-use super::{BenchmarkPlan, block::BenchmarkDisk, database::DatabaseServer};
-use crate::{
-    fuse::{FuseSession, MountOptions, PassThrough, TurnOutcome, unmount},
-    lab::cable::Cable,
-    volume::{ConnectionSecurity, SyncTrust, VolumeHandle, VolumeSettings, start},
+    config::module::{BarrierAcknowledgement, DirectWrites, WriteMode},
+    status::State,
 };
 
-/// Longest wait for the two sides to be in sync.
-const SYNC_LIMIT: Duration = Duration::from_secs(60);
-/// Where the source listens.
-pub(super) const PORT: u16 = 7000;
-/// How long the mount alone looks for the next request before it sleeps, as the data path does.
-const SPIN: Duration = Duration::from_micros(15);
+use super::{
+    arguments::{BenchmarkPairing, BenchmarkPlan},
+    block::BenchmarkDisk,
+    daemons::{self, DaemonPair, MeasuredSettings},
+    database::DatabaseServer,
+    machine,
+    paths::{DataPathPair, PlainMount},
+    remote::RemoteModule,
+};
+use crate::lab::directory::LaboratoryDirectory;
 
 /// Where a kind of work is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,11 +31,22 @@ pub(super) enum DirectoryKind {
     /// Through the mount, not replicated: what interception costs.
     Mount(WriteMode),
     Replicated(BarrierAcknowledgement, WriteMode),
+    /// With `directwrites="parallel"`.
+    Parallel,
+    /// Replicated by another release.
+    Beside(BarrierAcknowledgement),
+    /// A directory that something else serves.
+    Other,
     /// A virtual disk over iSCSI; without a contract, not replicated.
     Disk(Option<BarrierAcknowledgement>),
 }
 
 impl DirectoryKind {
+    pub(super) const BESIDE: [Self; 2] = [
+        Self::Beside(BarrierAcknowledgement::Received),
+        Self::Beside(BarrierAcknowledgement::Durable),
+    ];
+
     pub(super) const DISKS: [Self; 3] = [
         Self::Disk(None),
         Self::Disk(Some(BarrierAcknowledgement::Received)),
@@ -66,13 +61,13 @@ impl DirectoryKind {
     /// The places with the default `write="back"`; with `through`, those with `write="through"`
     /// too.
     pub(super) fn list(through: bool) -> Vec<Self> {
-        let mut all = vec![Self::Native];
-        let modes = [WriteMode::Back, WriteMode::Through];
-        for mode in modes.into_iter().take(1 + usize::from(through)) {
-            all.push(Self::Mount(mode));
-            all.push(Self::Replicated(BarrierAcknowledgement::Received, mode));
-            all.push(Self::Replicated(BarrierAcknowledgement::Durable, mode));
-        }
+        let with = |mode| {
+            let contracts = [BarrierAcknowledgement::Received, BarrierAcknowledgement::Durable];
+            let [second, none] = contracts.map(|contract| Self::Replicated(contract, mode));
+            [Self::Mount(mode), second, none]
+        };
+        let mut all = [&[Self::Native][..], &with(WriteMode::Back), &[Self::Parallel]].concat();
+        all.extend(with(WriteMode::Through).iter().filter(|_| through));
         all
     }
 
@@ -86,232 +81,195 @@ impl DirectoryKind {
             Self::Replicated(BarrierAcknowledgement::Durable, WriteMode::Back) => "none",
             Self::Replicated(BarrierAcknowledgement::Received, WriteMode::Through) => "second thr",
             Self::Replicated(BarrierAcknowledgement::Durable, WriteMode::Through) => "none thr",
+            Self::Parallel => "parallel",
+            Self::Beside(BarrierAcknowledgement::Received) => "old second",
+            Self::Beside(BarrierAcknowledgement::Durable) => "old none",
+            Self::Other => "other",
             Self::Disk(None) => "disk",
             Self::Disk(Some(BarrierAcknowledgement::Received)) => "second",
             Self::Disk(Some(BarrierAcknowledgement::Durable)) => "none",
         }
     }
+
+    /// Its line beneath the table.
+    pub(super) const fn meaning(self) -> &'static str {
+        match self {
+            Self::Native => "native: operations per second; the other columns: ratios to that.",
+            Self::Mount(WriteMode::Back) => "mount: through Havre's mount, not replicated.",
+            Self::Replicated(_, WriteMode::Back) => "second, none: replicated with that `async`.",
+            Self::Mount(_) | Self::Replicated(..) => "thr: with write=\"through\".",
+            Self::Parallel => "parallel: as second, with directwrites=\"parallel\".",
+            Self::Beside(_) => "old: replicated by the program of --beside.",
+            Self::Other => "other: the directory of --other.",
+            Self::Disk(_) => {
+                "disk: operations per second on a virtual disk that is not replicated; after it,\n\
+                 ratios to that. Their processor time includes the initiator's."
+            }
+        }
+    }
+
+    /// `None`: it is no replicated directory.
+    const fn settings(self) -> Option<MeasuredSettings> {
+        let usual = MeasuredSettings::DEFAULT;
+        match self {
+            Self::Replicated(contract, write) => {
+                Some(MeasuredSettings { contract, write, ..usual })
+            }
+            Self::Parallel => Some(MeasuredSettings { direct: DirectWrites::Parallel, ..usual }),
+            Self::Beside(contract) => Some(MeasuredSettings { contract, ..usual }),
+            Self::Native | Self::Mount(_) | Self::Other | Self::Disk(_) => None,
+        }
+    }
 }
 
-/// A directory to work in, with whatever serves it.
+/// What serves a directory, for as long as it is kept.
+enum DirectoryServer {
+    Kernel,
+    Mount { _kept: PlainMount },
+    DataPaths(DataPathPair),
+    Daemons(Box<DaemonPair>),
+    Remote(RemoteModule),
+}
+
+/// A directory to work in, with whatever serves it. The fields end in their order.
 pub(super) struct BenchmarkDirectory {
-    directory: PathBuf,
-    bases: [PathBuf; 2],
-    /// Stopped before the mount on which it keeps its data.
-    server: Option<DatabaseServer>,
-    mount: Option<PlainMount>,
-    volumes: Vec<VolumeHandle>,
-    _cable: Option<Cable>,
+    database: Option<DatabaseServer>,
     pub(super) disk: Option<BenchmarkDisk>,
+    server: DirectoryServer,
+    directory: PathBuf,
+    bases: [LaboratoryDirectory; 2],
 }
 
 impl BenchmarkDirectory {
     /// Opens a place, empty.
     pub(super) fn open(plan: &BenchmarkPlan, place: DirectoryKind) -> Result<Self> {
-        let name = format!("havre-bench-{}", std::process::id());
-        let bases = [plan.directory.join(&name), plan.target.join(format!("{name}-target"))];
-        for base in &bases {
-            for name in ["data", "state"] {
-                let path = base.join(name);
-                fs::create_dir_all(&path).with_context(|| path.display().to_string())?;
-            }
+        let [here, there] = &plan.directories;
+        let here = plan.other.as_ref().filter(|_| place == DirectoryKind::Other).unwrap_or(here);
+        let make = |within| LaboratoryDirectory::create_in(within, "bench");
+        let bases = [make(here)?, make(there)?];
+        let paths = bases.each_ref().map(|base| base.path().to_owned());
+        for path in paths.iter().flat_map(|base| [base.join("data"), base.join("state")]) {
+            fs::create_dir(&path).with_context(|| path.display().to_string())?;
         }
-        let directory = bases[0].join("data");
-        let mut site = Self {
-            directory,
-            bases,
-            server: None,
-            mount: None,
-            volumes: Vec::new(),
-            _cable: None,
-            disk: None,
-        };
-        match place {
-            DirectoryKind::Native => {}
-            DirectoryKind::Mount(write) => {
-                site.mount = Some(PlainMount::new(&site.directory, write)?)
+        let (mut directory, mut disk) = (paths[0].join("data"), None);
+        let server = match (place, place.settings(), &plan.pairing) {
+            (DirectoryKind::Mount(write), ..) => {
+                DirectoryServer::Mount { _kept: PlainMount::new(&directory, write)? }
             }
-            DirectoryKind::Replicated(contract, write) => site.replicate(plan, contract, write)?,
-            DirectoryKind::Disk(contract) => {
-                site.disk = Some(BenchmarkDisk::open(plan, &site.bases, contract)?)
+            (DirectoryKind::Disk(contract), ..) => {
+                disk = Some(BenchmarkDisk::open(plan, &paths, contract)?);
+                DirectoryServer::Kernel
             }
-        }
-        Ok(site)
-    }
-
-    fn replicate(
-        &mut self,
-        plan: &BenchmarkPlan,
-        contract: BarrierAcknowledgement,
-        write: WriteMode,
-    ) -> Result<()> {
-        let cable = Cable::new().context("a cable between two network namespaces")?;
-        let settings = |end: usize, security: &ConnectionSecurity| VolumeSettings {
-            module: ModuleId(1),
-            signature: 1,
-            rfs: rfs(&self.bases[end].join("data"), contract, write),
-            state_dir: self.bases[end].join("state"),
-            listen: SocketAddr::new(Cable::address(end), PORT),
-            peer: SocketAddr::new(Cable::address(1 - end), PORT),
-            security: security.clone(),
-            holder: None,
-            trust: SyncTrust::noted_in(self.bases[end].join("unsynced")),
-            seed: 1,
+            (_, None, _) => DirectoryServer::Kernel,
+            (_, Some(settings), BenchmarkPairing::DataPaths) => {
+                DirectoryServer::DataPaths(DataPathPair::new(plan, &paths, settings)?)
+            }
+            (_, Some(settings), BenchmarkPairing::Remote(node)) => {
+                DirectoryServer::Remote(RemoteModule::start(node, &directory, settings)?)
+            }
+            (_, Some(settings), BenchmarkPairing::Daemons { beside }) => {
+                let is_old = matches!(place, DirectoryKind::Beside(_));
+                let program = if is_old { beside } else { Path::new(&plan.worker[0]) };
+                let pair = DaemonPair::new(&plan.directories, program, settings)?;
+                pair.serve()?;
+                pair.follow(daemons::LIMIT)?;
+                pair.wait_for(0, State::Prim)?;
+                directory.clone_from(&pair.directory);
+                DirectoryServer::Daemons(Box::new(pair))
+            }
         };
-        let settings = [settings(0, &plan.security.0), settings(1, &plan.security.1)];
-        let [here, there] = settings;
-        let (source, news) = cable.at(0, || start(here))?;
-        // The first to be dropped: a target without its source would only try to reconnect.
-        self.volumes.push(source);
-        let (target, _) = cable.at(1, || start(there))?;
-        self.volumes.push(target);
-        self._cable = Some(cable);
-        get_in_sync(|end, request| ask(&self.volumes[end], request), news)
+        Ok(Self { database: None, disk, server, directory, bases })
     }
 
     pub(super) fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The database server of this place, started now if it does not run.
-    pub(super) fn server(&mut self) -> Result<&DatabaseServer> {
-        if self.server.is_none() {
-            self.server = Some(DatabaseServer::start(&self.directory, &self.bases[0])?);
+    /// Runs `job` where the directory can be seen.
+    pub(super) fn within<T: Send>(&self, job: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        match &self.server {
+            DirectoryServer::Daemons(pair) => pair.on_primary(job),
+            _ => job(),
         }
-        self.server.as_ref().context("it has been started")
+    }
+
+    /// Starts the database server of this place, unless it runs.
+    pub(super) fn start_server(&mut self) -> Result<()> {
+        if self.database.is_none() {
+            let (directory, outside) = (&self.directory, self.bases[1].path());
+            self.database = Some(self.within(|| DatabaseServer::start(directory, outside))?);
+        }
+        Ok(())
+    }
+
+    /// Transactions per second.
+    pub(super) fn pgbench(&self, clients: u32, time: Duration) -> Result<f64> {
+        self.database.as_ref().context("it has been started")?.measure(clients, time)
     }
 
     /// Writes back everything that the last work left in caches, so that the next one does not pay
     /// for it.
     pub(super) fn settle(&self) -> Result<()> {
-        for directory in [&self.directory, &self.bases[0], &self.bases[1]] {
-            rustix::fs::syncfs(fs::File::open(directory)?)?;
-        }
+        let all = [&self.directory, self.bases[0].path(), self.bases[1].path()];
+        self.within(|| all.iter().try_for_each(|at| Ok(rustix::fs::syncfs(fs::File::open(at)?)?)))
+    }
+
+    /// Fails if the source has gone on alone: it would be measured as faster than it is.
+    pub(super) fn ensure_replicated(&self) -> Result<()> {
+        let is_in_sync = match &self.server {
+            DirectoryServer::Daemons(pair) => (pair.cluster.status(0, daemons::MODULE))
+                .is_some_and(|status| status.state == State::Prim),
+            DirectoryServer::Remote(module) => module.is_in_sync(),
+            // Without a control loop barriers wait for the target for ever.
+            _ => true,
+        };
+        ensure!(is_in_sync, "the secondary was lost meanwhile: has its disk room for 2 GiB?");
         Ok(())
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        match &self.server {
+            DirectoryServer::Daemons(pair) => pair.pids().collect(),
+            DirectoryServer::Remote(module) => Vec::from_iter(module.daemon_pid()),
+            _ => vec![std::process::id()],
+        }
+    }
+
+    /// Processor time so far of the processes in which the data paths run.
+    pub(super) fn processor_time(&self) -> Duration {
+        match self.pids() {
+            pids if pids == [std::process::id()] => machine::own_time(),
+            pids => pids.into_iter().filter_map(|pid| machine::processor_time(pid).ok()).sum(),
+        }
+    }
+
+    /// The most memory that they have had resident.
+    pub(super) fn memory_peak_kib(&self) -> u64 {
+        self.pids().into_iter().filter_map(|pid| machine::status_of(pid, "VmHWM:").ok()).sum()
     }
 
     /// Ends what serves the place and removes what was made in it.
     pub(super) fn close(mut self) -> Result<()> {
-        drop(self.server.take());
-        drop(self.mount.take());
-        for volume in &self.volumes {
-            ask(volume, VolumeRequest::Close { clean: true })?;
+        self.stop_database();
+        match &self.server {
+            DirectoryServer::DataPaths(pair) => pair.close(),
+            _ => Ok(()),
         }
-        self.volumes.clear();
-        Ok(())
+    }
+
+    fn stop_database(&mut self) {
+        if let Some(database) = self.database.take() {
+            // Fails only if the machine is gone, and the server's files with it.
+            let _ = self.within(|| {
+                drop(database);
+                Ok(())
+            });
+        }
     }
 }
 
 impl Drop for BenchmarkDirectory {
     fn drop(&mut self) {
-        self.server = None;
-        self.mount = None;
-        self.disk = None;
-        self.volumes.clear();
-        for base in &self.bases {
-            if let Err(error) = fs::remove_dir_all(base) {
-                tracing::warn!(directory = %base.display(), %error, "not removed");
-            }
-        }
-    }
-}
-
-/// Has end 0 serve and end 1 follow. `news` are those of end 0.
-pub(super) fn get_in_sync(
-    ask: impl Fn(usize, VolumeRequest) -> Result<()>,
-    mut news: UnboundedReceiver<VolumeNews>,
-) -> Result<()> {
-    let generation = Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Forced };
-    ask(0, VolumeRequest::Prepare)?;
-    ask(0, VolumeRequest::Serve { generation })?;
-    ask(0, VolumeRequest::Admit { peer: NodeId(1), full: false })?;
-    ask(1, VolumeRequest::Prepare)?;
-    ask(1, VolumeRequest::Follow { source: NodeId(0), generation, keep_aside: None })?;
-    let end = Instant::now() + SYNC_LIMIT;
-    while !matches!(news.try_recv(), Ok(VolumeNews::CaughtUp { .. })) {
-        if Instant::now() > end {
-            bail!("source and target do not get in sync");
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    Ok(())
-}
-
-fn rfs(directory: &Path, contract: BarrierAcknowledgement, write: WriteMode) -> RfsConfig {
-    RfsConfig {
-        contract,
-        write,
-        directories: vec![ReplicatedConfig {
-            dir: directory.to_owned(),
-            excluded_paths: Vec::new(),
-            excluded_names: Vec::new(),
-            ..ReplicatedConfig::default()
-        }],
-        ..RfsConfig::default()
-    }
-}
-
-fn ask(volume: &VolumeHandle, request: VolumeRequest) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    match runtime.block_on(volume.request(request)) {
-        Outcome::Done => Ok(()),
-        other => bail!("{other:?}"),
-    }
-}
-
-/// A thread that serves a mount and replicates nothing.
-struct PlainMount {
-    directory: PathBuf,
-    ended: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl PlainMount {
-    fn new(directory: &Path, write: WriteMode) -> Result<Self> {
-        let session =
-            FuseSession::mount(directory, MountOptions::new(0, write)).context("mount")?;
-        let ended = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&ended);
-        let thread = std::thread::Builder::new()
-            .name("mount".into())
-            .spawn(move || serve(session, &told))?;
-        Ok(Self { directory: directory.to_owned(), ended, thread: Some(thread) })
-    }
-}
-
-fn serve(mut session: FuseSession, ended: &AtomicBool) {
-    const SECOND: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
-    let (mut settled, mut busy) = (Instant::now(), Instant::now());
-    while !ended.load(Ordering::Relaxed) {
-        match session.turn(&mut PassThrough) {
-            TurnOutcome::Ended => return,
-            TurnOutcome::Handled(_) | TurnOutcome::Full => busy = Instant::now(),
-            TurnOutcome::Idle if busy.elapsed() < SPIN => std::hint::spin_loop(),
-            TurnOutcome::Idle => {
-                let fd = session.fd();
-                // An interrupted wait is no error: the loop looks again.
-                let _ = poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&SECOND));
-            }
-        }
-        if settled.elapsed().as_secs() >= 1 {
-            session.settle(&mut PassThrough);
-            settled = Instant::now();
-        }
-    }
-}
-
-impl Drop for PlainMount {
-    fn drop(&mut self) {
-        let synced = fs::File::open(&self.directory)
-            .and_then(|directory| rustix::fs::syncfs(directory).map_err(io::Error::from));
-        if let Err(error) = synced.and_then(|()| unmount(&self.directory).map_err(io::Error::from))
-        {
-            tracing::warn!(directory = %self.directory.display(), %error, "not unmounted");
-        }
-        self.ended.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            // The panic hook has already reported a panic of the thread.
-            let _ = thread.join();
-        }
+        self.stop_database();
     }
 }

@@ -99,6 +99,16 @@ impl BenchmarkWork {
         }
     }
 
+    /// Makes the file that the work overwrites, if it does.
+    pub(super) fn prepare(self, directory: &Path) -> io::Result<()> {
+        match self {
+            Self::WriteSync | Self::Random | Self::Direct { .. } | Self::Threads { .. } => {
+                filled(directory, 0).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Does the work in `directory` for about `time`; operations per second.
     ///
     /// # Errors
@@ -178,7 +188,7 @@ pub(super) const fn direct() -> i32 {
 }
 
 /// Opens a file whose blocks are all allocated and durable: writing to it changes nothing but data.
-fn filled(directory: &Path, flags: i32) -> io::Result<File> {
+pub(super) fn filled(directory: &Path, flags: i32) -> io::Result<File> {
     let path = directory.join("random");
     if fs::metadata(&path).map_or(0, |about| about.len()) < FILE_BYTES {
         let file = File::create(&path)?;

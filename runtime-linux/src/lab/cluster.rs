@@ -527,7 +527,7 @@ impl Cluster {
     }
 }
 
-fn write_module(folder: &Path, module: &ModuleSpec) -> io::Result<()> {
+pub(crate) fn write_module(folder: &Path, module: &ModuleSpec) -> io::Result<()> {
     fs::create_dir_all(folder.join("conf"))?;
     fs::create_dir_all(folder.join("bin"))?;
     fs::write(folder.join("conf/userconfig.xml"), &module.userconfig)?;

@@ -20,16 +20,23 @@ pub(crate) struct LaboratoryDirectory {
 impl LaboratoryDirectory {
     /// Makes one whose name begins with `havre-WHAT`.
     pub(crate) fn create(what: &str, kept: bool) -> Result<Self> {
+        let mut made = Self::create_in(&std::env::temp_dir(), what)?;
+        made.kept = kept;
+        Ok(made)
+    }
+
+    /// The same in another directory than the system's temporary one.
+    pub(crate) fn create_in(within: &Path, what: &str) -> Result<Self> {
         for number in 0..1_000 {
             let name = format!("havre-{what}-{}-{number}", std::process::id());
-            let path = std::env::temp_dir().join(name);
+            let path = within.join(name);
             match std::fs::create_dir(&path) {
-                Ok(()) => return Ok(Self { path, kept, sweeper: None }),
+                Ok(()) => return Ok(Self { path, kept: false, sweeper: None }),
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error).with_context(|| path.display().to_string()),
             }
         }
-        bail!("too many directories havre-{what}-* in {}", std::env::temp_dir().display())
+        bail!("too many directories havre-{what}-* in {}", within.display())
     }
 
     /// Has it removed also if this process is interrupted or killed, once its machines have died.

@@ -61,7 +61,7 @@ impl Default for PairSetup {
 }
 
 /// The word for a contract in `async=` of `<rfs>`.
-pub(super) const fn contract_word(contract: BarrierAcknowledgement) -> &'static str {
+pub(crate) const fn contract_word(contract: BarrierAcknowledgement) -> &'static str {
     match contract {
         BarrierAcknowledgement::Received => "second",
         BarrierAcknowledgement::Durable => "none",

@@ -19,7 +19,7 @@ pub use self::pipe::PipeMaker;
 pub(crate) use self::pipe::{connect, listen};
 
 /// Where the socket of a state directory is.
-pub(crate) fn socket(state_dir: &Path) -> PathBuf {
+pub fn socket(state_dir: &Path) -> PathBuf {
     state_dir.join("havre.sock")
 }
 

@@ -1,0 +1,93 @@
+//! The results of `havre bench`: each cell is the median of its rounds.
+
+use std::fmt;
+
+use super::{site::DirectoryKind, work::BenchmarkWork};
+
+/// Result of one kind of work in one place.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BenchmarkResult {
+    /// Operations per second.
+    pub(super) rate: f64,
+    /// Processor time for each operation in microseconds: of the data paths, and of everything.
+    pub(super) paths_us: f64,
+    pub(super) machine_us: f64,
+}
+
+pub(super) struct BenchmarkTable {
+    places: Vec<DirectoryKind>,
+    /// For each work and place, the rounds.
+    rows: Vec<(BenchmarkWork, Vec<Vec<BenchmarkResult>>)>,
+    /// Peak resident memory of what runs the data paths, for each place.
+    memory_kib: Vec<u64>,
+}
+
+/// The middle one, or the mean of the two in the middle; there must be one.
+pub(super) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    (values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0
+}
+
+impl BenchmarkTable {
+    pub(super) fn new(places: &[DirectoryKind], works: &[BenchmarkWork]) -> Self {
+        let rows = works.iter().map(|work| (*work, vec![Vec::new(); places.len()])).collect();
+        Self { places: places.to_vec(), rows, memory_kib: vec![0; places.len()] }
+    }
+
+    pub(super) fn add(&mut self, row: usize, column: usize, result: BenchmarkResult) {
+        self.rows[row].1[column].push(result);
+    }
+
+    pub(super) fn add_memory(&mut self, column: usize, kib: u64) {
+        self.memory_kib[column] = self.memory_kib[column].max(kib);
+    }
+
+    fn times(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        whose: &str,
+        time: fn(&BenchmarkResult) -> f64,
+    ) -> fmt::Result {
+        writeln!(f, "processor time of {whose}, us per operation")?;
+        for (work, cells) in &self.rows {
+            write!(f, "{:36}", work.name())?;
+            for rounds in cells {
+                write!(f, "{:>11.1}", median(rounds.iter().map(time)))?;
+            }
+            writeln!(f)?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for BenchmarkTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:36}", "operations per second")?;
+        for place in &self.places {
+            write!(f, "{:>11}", place.name())?;
+        }
+        writeln!(f)?;
+        for (work, cells) in &self.rows {
+            write!(f, "{:36}", work.name())?;
+            let mut base = 0.0;
+            for (place, rounds) in self.places.iter().zip(cells) {
+                let rate = median(rounds.iter().map(|result| result.rate));
+                if place.is_base() {
+                    base = rate;
+                    write!(f, "{base:>11.0}")?;
+                } else {
+                    write!(f, "{:>11.2}", rate / base)?;
+                }
+            }
+            writeln!(f)?;
+        }
+        self.times(f, "source and target", |result| result.paths_us)?;
+        self.times(f, "the whole machine", |result| result.machine_us)?;
+        write!(f, "{:36}", "most resident memory, MB")?;
+        for kib in &self.memory_kib {
+            write!(f, "{:>11.1}", *kib as f64 / 1000.0 * 1.024)?;
+        }
+        writeln!(f)
+    }
+}
