@@ -24,7 +24,7 @@ impl Commands for ToyCommands {
     fn demo(&self, _args: &DemoArgs) -> Result<ExitCode> {
         anyhow::bail!("no demonstration in this test")
     }
-    fn bench(&self, _args: &[OsString]) -> Result<ExitCode> {
+    fn bench(&self, _state_dir: &Path, _args: &[OsString]) -> Result<ExitCode> {
         anyhow::bail!("no measurement in this test")
     }
     fn lab(&self, _args: &[OsString]) -> Result<ExitCode> {

@@ -3,11 +3,13 @@
 
 mod barriers;
 mod crossing;
+mod direct;
 mod ending;
 mod faults;
 mod holder;
 mod names;
 mod random;
+mod returning;
 mod source;
 mod strangers;
 mod unseen;

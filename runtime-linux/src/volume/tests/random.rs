@@ -7,7 +7,7 @@ use std::{
 };
 
 use havre_core::{
-    config::module::{BarrierAcknowledgement, WriteMode},
+    config::module::{BarrierAcknowledgement, DirectWrites, WriteMode},
     effect::VolumeRequest,
 };
 
@@ -79,13 +79,28 @@ fn torment(seed: u64) {
     let contract =
         [BarrierAcknowledgement::Received, BarrierAcknowledgement::Durable][dice.below(2)];
     let write = [WriteMode::Back, WriteMode::Through][dice.below(2)];
-    let mut pair = Pair::running(contract, write);
+    let mut pair = Pair::new(contract, write);
+    if seed.is_multiple_of(3) {
+        pair.source.settings.rfs.directories[0].direct = DirectWrites::Parallel;
+    }
+    pair.source.boot();
+    pair.serve();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
     for _ in 0..4 {
         let root = pair.source.dir.clone();
         for _ in 0..dice.below(60) {
             random_operation(&root, &mut dice);
         }
-        match dice.below(3) {
+        match dice.below(4) {
+            // Both end in order: no mark is left, and the source will know each changed page.
+            3 => {
+                pair.source.ask_ok(VolumeRequest::Close { clean: true });
+                pair.target.ask_ok(VolumeRequest::Close { clean: false });
+                pair.generation += 1;
+                pair.serve();
+            }
             // The target dies.
             0 => {
                 pair.target.crash();
@@ -134,6 +149,6 @@ fn random_operations_with_crashes_at_random_points_end_in_equal_trees() {
     let base = std::env::var("HAVRE_SEED").ok().and_then(|seed| seed.parse().ok());
     match base {
         Some(seed) => torment(seed),
-        None => (1..=6).for_each(torment),
+        None => (1..=9).for_each(torment),
     }
 }
