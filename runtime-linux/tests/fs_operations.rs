@@ -646,6 +646,12 @@ fn the_changes_of_every_operation_make_an_equal_replica_with_write_through() {
     compare("mirror-through");
 }
 
+#[test]
+fn every_operation_behaves_as_beneath_and_is_replicated_with_parallel_direct_writes() {
+    let _turn = turn::take();
+    compare("mirror-parallel-back");
+}
+
 /// Makes the kernel drop unused names and inodes from its caches (`drop_caches`, proc(5)).
 fn evict() {
     rustix::fs::sync();

@@ -456,3 +456,9 @@ fn one_file_stays_equal_to_its_model_with_copies_in_one_change() {
     let _turn = turn::take();
     torment_one_file("copy");
 }
+
+#[test]
+fn one_file_stays_equal_to_its_model_with_parallel_direct_writes() {
+    let _turn = turn::take();
+    torment_one_file("parallel-back");
+}

@@ -192,6 +192,12 @@ fn applications_see_no_error_when_the_daemon_is_killed_with_write_through() {
     survive("through");
 }
 
+#[test]
+fn applications_see_no_error_when_the_daemon_is_killed_with_parallel_direct_writes() {
+    let _turn = turn::take();
+    survive("parallel-back");
+}
+
 /// Uses every request about names. Returns open files that have lost two names each.
 fn lose_names(directory: &Path) -> std::io::Result<Vec<fs::File>> {
     let at = |name: &str| directory.join(name);

@@ -46,6 +46,7 @@ mod setup_support;
 mod site;
 mod site_applications;
 mod site_balancers;
+mod site_bench;
 mod site_changes;
 mod site_guests;
 mod site_many;

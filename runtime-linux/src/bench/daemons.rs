@@ -44,7 +44,8 @@ impl MeasuredSettings {
     };
 
     /// A mirror with nothing but this directory, in words that every release understands unless
-    /// they are needed. It does not start by itself, and no load makes it fail over.
+    /// they are needed. It does not start by itself, no load makes it fail over, and no witness
+    /// remembers it.
     pub(super) fn userconfig(self, lan: &str, directory: &Path) -> Result<String> {
         let path = directory.to_str().context("the directory's name is not UTF-8")?;
         let [lan, path] = [lan, path].map(quick_xml::escape::escape);
@@ -52,7 +53,7 @@ impl MeasuredSettings {
         let direct =
             if self.direct == DirectWrites::Parallel { " directwrites=\"parallel\"" } else { "" };
         Ok(format!(
-            "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"off\">\
+            "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"off\" quorum=\"none\">\
              <heart timeout=\"30000\"><heartbeat name=\"{lan}\" ident=\"flow\"/></heart>\
              <rfs async=\"{}\" write=\"{write}\"><replicated dir=\"{path}\"{direct}/></rfs>\
              </service></safe>\n",

@@ -18,7 +18,7 @@ use std::{
 };
 
 use havre_core::{
-    config::module::WriteMode,
+    config::module::{DirectWrites, WriteMode},
     replication::record::{FileId, ReplicatedChange},
 };
 use havre_linux::{
@@ -69,7 +69,10 @@ fn helper_process() {
 
 fn serve(directory: &Path, mode: &str, socket: &str) {
     let write = if mode.ends_with("back") { WriteMode::Back } else { WriteMode::Through };
-    let options = MountOptions { copy_range: mode == "copy", ..MountOptions::new(0, write) };
+    let direct =
+        if mode.contains("parallel") { DirectWrites::Parallel } else { DirectWrites::Serial };
+    let options =
+        MountOptions { direct, copy_range: mode == "copy", ..MountOptions::new(0, write) };
     let client =
         (!socket.is_empty()).then(|| HolderClient::connect(Path::new(socket)).expect("holder"));
     let held = client.as_ref().and_then(|client| client.fetch(directory).expect("fetch"));

@@ -158,10 +158,9 @@ impl StepPerformer {
             _ => tree::entries(dir.as_fd())?.into_iter().map(|(name, _)| name).collect(),
         };
         let last = entries.last().map_or(after, |entry| entry.name.as_slice());
-        for name in &own {
-            let here = name.as_slice() > after && (ends || name.as_slice() <= last);
-            let listed = entries.binary_search_by(|entry| entry.name.cmp(name)).is_ok();
-            if here && !listed {
+        let later = &own[own.partition_point(|name| name.as_slice() <= after)..];
+        for name in later.iter().take_while(|name| ends || name.as_slice() <= last) {
+            if entries.binary_search_by(|entry| entry.name.cmp(name)).is_err() {
                 self.remove(places, &directory.join(name))?;
             }
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use havre_core::config::{
     error::{Diagnostic, Severity},
-    module::{ModuleConfig, ReplicatedKind},
+    module::{DirectWrites, ModuleConfig, ReplicatedKind},
 };
 
 use super::{ModuleSurroundings, finding};
@@ -37,6 +37,10 @@ pub(super) fn check(
         let message = "<notreplicated> has no effect: a virtual disk is replicated as a whole";
         let remedy = "keep files that must differ between the nodes elsewhere";
         tell(Severity::Notice, "<notreplicated", message, remedy);
+    }
+    if all().any(|one| one.direct == DirectWrites::Parallel) {
+        let message = "directwrites has no effect: a virtual disk takes writes in parallel anyway";
+        tell(Severity::Notice, "directwrites", message, "it can be removed");
     }
     if rfs.disk.kind == ReplicatedKind::Block && all().any(|one| !one.to_check.is_empty()) {
         let message = "<tocheck> has no effect: Havre does not look into a whole disk";

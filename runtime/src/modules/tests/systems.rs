@@ -95,4 +95,7 @@ fn virtual_disks_are_few_and_whole() {
     let partly = mirror("<rfs><replicated dir='c:/a'><notreplicated path='b'/></replicated></rfs>");
     finds(Windows, &partly, "notice: <notreplicated> has no effect");
     finds(Linux, &partly.replace("c:", ""), "");
+    let parallel = mirror("<rfs><replicated dir='c:/a' directwrites='parallel'/></rfs>");
+    finds(Windows, &parallel, "notice: directwrites has no effect");
+    finds(Linux, &parallel.replace("c:", ""), "");
 }
