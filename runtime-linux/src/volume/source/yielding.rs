@@ -13,7 +13,8 @@ const KEPT: f64 = 0.85;
 const STRETCH: Duration = Duration::from_millis(250);
 /// The beginning of a pause, in which the copy is still felt; and how long is watched at least.
 const SETTLING: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Shorter than any `locktimeout`, after which a silent stream is given up.
+const PAUSE_MAX: Duration = Duration::from_millis(800);
 /// Silence after which an application counts as resting, and gets no pause.
 const REST: Duration = Duration::from_millis(10);
 
@@ -79,7 +80,7 @@ mod tests {
     fn an_application_keeps_most_of_its_rate_and_the_copy_never_stands_still() {
         for disturbed_us in [200, 1_000, 9_000] {
             let (kept, copying) = shares(disturbed_us, 100);
-            assert!(kept > 0.79 && copying >= 0.19, "{disturbed_us}: {kept}, {copying}");
+            assert!(kept > 0.75 && copying >= 0.23, "{disturbed_us}: {kept}, {copying}");
         }
     }
 
