@@ -14,6 +14,7 @@ use havre_core::{
     effect::ModuleOrder,
     status::{Phase, State},
 };
+use rustix::mount::MountFlags;
 
 use super::interrupt;
 use crate::lab::{
@@ -94,6 +95,12 @@ impl DaemonPair {
         let own = std::env::current_exe().context("this program")?;
         let mut cluster = Cluster::prepare(lab, &own, spec, None)?;
         (0..2).for_each(|node| cluster.set_program(node, program));
+        for machine in (0..2).map(|node| cluster.lab().machine(node)) {
+            // A daemon that sees a second path to its copy searches all files for what came by it.
+            let hide =
+                || rustix::mount::mount("none", machine.disk(0), "tmpfs", MountFlags::RDONLY, None);
+            machine.enter(|| Ok(hide()?)).context("tmpfs")?;
+        }
         cluster.install_by_commands()?;
         (0..2).try_for_each(|node| cluster.start(node))?;
         let pair = Self { cluster, directory, _files: files };

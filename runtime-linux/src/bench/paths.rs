@@ -1,5 +1,5 @@
-//! What serves a measured directory within this process: the mount alone, or two data paths, each in
-//! a network namespace of its own, joined by a virtual Ethernet cable.
+//! What serves a measured directory within this process: the mount alone, or two data paths, each
+//! in a network namespace of its own, joined by a virtual Ethernet cable.
 
 use std::{
     fs, io,

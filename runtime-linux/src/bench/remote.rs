@@ -63,7 +63,7 @@ impl RemoteNode {
         found.havre(&["-H", name, "module", "list"])?;
         if found.status().is_some() {
             bail!(
-                "another measurement runs, or was killed: there is a module {MODULE}. Remove it:\n{}",
+                "another measurement runs, or was killed. If so, remove its module:\n{}",
                 found.removal()
             );
         }

@@ -27,8 +27,8 @@ impl MountOptions {
         Self { root, write, direct, descriptors_max: 4096, copy_range: false, owner: 0 }
     }
 
-    /// Whether the kernel collects writes in its cache, and then keeps files' sizes and times itself.
-    /// It would move no time for a parallel direct write.
+    /// Whether the kernel collects writes in its cache, and then keeps files' sizes and times
+    /// itself. It would move no time for a parallel direct write.
     pub(super) fn caches_writes(self) -> bool {
         self.write == WriteMode::Back && self.direct == DirectWrites::Serial
     }

@@ -339,8 +339,8 @@ impl SourceDataPath {
         self.cork.listen();
     }
 
-    /// The loop is about to sleep: nothing more will come to be sent together. Says whether that has
-    /// given it something to do.
+    /// The loop is about to sleep: nothing more will come to be sent together. Says whether that
+    /// has given it something to do.
     pub(super) fn rest(&mut self) -> bool {
         let was_connected = self.peer.connection.is_some();
         self.flush_peer();

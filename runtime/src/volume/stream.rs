@@ -38,14 +38,14 @@ use outgoing::OutgoingQueue;
 
 /// Bytes read from the socket in one go.
 const READ_BYTES: usize = 128 << 10;
-/// Bytes after which one [`StreamConnection::fill`] ends: they are used while the processor's second
-/// cache has them.
+/// Bytes after which one [`StreamConnection::fill`] ends: they are used while the processor's
+/// second cache has them.
 const FILL_BYTES_MAX: usize = 64 << 10;
 /// Plain bytes handed to TLS before it must have written them.
 const TLS_CHUNK: usize = 128 << 10;
 /// Length of the source's TLS records. No multiple of a page: buffers of 16 KiB come to lie a few
-/// bytes more than whole pages apart, and between such the C library copies 25 times slower on AMD's
-/// Zen 3 (measured: 1.6 against 40 GB/s).
+/// bytes more than whole pages apart, and between such the C library copies 25 times slower on
+/// AMD's Zen 3 (measured: 1.6 against 40 GB/s).
 const RECORD_BYTES: usize = 15_000;
 /// Silence of the network after which the kernel gives the connection up.
 #[cfg(target_os = "linux")]

@@ -1,4 +1,4 @@
-//! The data that `havre bench copies` copies and changes. No cipher or compression can shorten them.
+//! The data that `havre bench copies` copies and changes. Compression cannot shorten them.
 
 use std::{
     fmt,

@@ -115,8 +115,9 @@ impl ItemCopying {
     }
 
     /// Finds the size of the data beside a full copy, for its progress.
-    fn measure(&self) {
-        let (mut places, size) = (self.places.clone(), Arc::downgrade(&self.round.meter.size));
+    fn measure(&mut self) {
+        let size = Arc::downgrade(self.round.meter.size.insert(Arc::default()));
+        let mut places = self.places.clone();
         self.measurer.run(move |_| {
             let bytes = copy_size(&mut places, || size.strong_count() > 0);
             if let (Some(bytes), Some(size)) = (bytes, size.upgrade()) {

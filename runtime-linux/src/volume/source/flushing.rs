@@ -106,8 +106,8 @@ impl Flushing {
 }
 
 impl SourceDataPath {
-    /// Starts writing a change to the disk that has only reached the cache, if a barrier is expected
-    /// or it is part of a long write.
+    /// Starts writing a change to the disk that has only reached the cache, if a barrier is
+    /// expected or it is part of a long write.
     pub(super) fn hurry(&mut self, ticket: RequestTicket) {
         let Some(PendingOperation::Done(root, applied)) = self.pending.get(&ticket) else { return };
         let operation = applied.operation();

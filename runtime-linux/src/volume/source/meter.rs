@@ -7,8 +7,8 @@ use havre_core::{replication::item::REGION_BYTES, status::ResyncProgress};
 
 #[derive(Debug, Default)]
 pub(super) struct CopyMeter {
-    /// Bytes of all files, once that is known of a full copy.
-    pub(super) size: Arc<OnceLock<u64>>,
+    /// Of a full copy: the bytes of all files, once they are counted.
+    pub(super) size: Option<Arc<OnceLock<u64>>>,
     /// Bytes of the items under way that are dealt with, and those that were sent for them.
     pub(super) passed: u64,
     pub(super) sent: u64,
@@ -16,12 +16,12 @@ pub(super) struct CopyMeter {
 
 impl CopyMeter {
     pub(super) fn corrected(&self, counted: ResyncProgress) -> ResyncProgress {
-        let bytes_done = counted.bytes_done + self.passed;
         let bytes_copied = counted.bytes_copied + self.sent;
-        let bytes_total = match self.size.get() {
-            Some(size) => *size,
-            // Twice: what is under way may be a tree of any size.
-            None => counted.bytes_total + self.passed.saturating_mul(2),
+        let (bytes_done, bytes_total) = match self.size.as_ref().map(|size| size.get()) {
+            Some(Some(size)) => (counted.bytes_done + self.passed, *size),
+            // Any guess might have to be taken back.
+            Some(None) => (0, counted.bytes_total),
+            None => (counted.bytes_done + self.passed, counted.bytes_total + self.passed),
         };
         let bytes_total = bytes_total.max(bytes_done + REGION_BYTES);
         ResyncProgress { bytes_total, bytes_done, bytes_copied, ..counted }
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn a_first_copy_moves_while_its_one_item_is_under_way_and_never_goes_back() {
         let percent = |passed: u64, done: u64| {
-            let size = Arc::new(OnceLock::from(10 << 30));
+            let size = Some(Arc::new(OnceLock::from(10 << 30)));
             let meter = CopyMeter { size, passed: passed << 30, sent: 0 };
             let counted = ResyncProgress { bytes_done: done << 30, ..Default::default() };
             let shown = meter.corrected(counted);
@@ -44,5 +44,7 @@ mod tests {
         };
         assert_eq!([0, 2, 5, 10].map(|passed| percent(passed, 0)), [0, 20, 50, 99]);
         assert_eq!([10, 11].map(|done| percent(0, done)), [99, 99], "the later passes");
+        let counting = CopyMeter { size: Some(Arc::default()), passed: 1 << 30, sent: 0 };
+        assert_eq!(counting.corrected(ResyncProgress::default()).bytes_done, 0);
     }
 }

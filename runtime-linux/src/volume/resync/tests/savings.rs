@@ -67,7 +67,8 @@ fn a_first_copy_asks_nothing_about_the_files_in_a_new_directory() {
 
 #[test]
 fn a_new_file_does_not_keep_the_list_that_its_directory_hands_down() {
-    // `user::rwx,user:7:rwx,group::---,mask::rwx,other::---` as the kernel's `posix_acl_xattr_entry`.
+    // `user::rwx,user:7:rwx,group::---,mask::rwx,other::---` as the kernel's
+    // `posix_acl_xattr_entry`.
     let entries = [(1_u16, 7_u16, !0_u32), (2, 7, 7), (4, 0, !0), (0x10, 7, !0), (0x20, 0, !0)];
     let mut list = 2_u32.to_le_bytes().to_vec();
     for (tag, rights, id) in entries {
