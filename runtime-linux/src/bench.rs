@@ -30,13 +30,20 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
+use rustix::{
+    mount::{MountPropagationFlags, mount_change},
+    thread::UnshareFlags,
+};
 
 use self::{
-    arguments::{BenchmarkArguments, BenchmarkPlan},
+    arguments::{BenchmarkArguments, BenchmarkPairing, BenchmarkPlan},
     site::BenchmarkDirectory,
     table::{BenchmarkResult, BenchmarkTable},
     work::BenchmarkWork,
 };
+
+/// The shortest time for a work.
+const MOMENT: Duration = Duration::from_millis(1);
 
 /// Measures and prints the table. `program`: the arguments of this executable that lead here.
 ///
@@ -62,10 +69,19 @@ pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result
         return Ok(ExitCode::SUCCESS);
     }
     let plan = BenchmarkPlan::of(&arguments, program, state_dir)?;
+    if !matches!(plan.pairing, BenchmarkPairing::Remote(_)) {
+        keep_mounts_private().context("a mount namespace")?;
+    }
     interrupt::catch();
     println!("{}", machine::description());
     print!("{}{}", interrupt::explain(measure(&plan))?, plan.legend());
     Ok(ExitCode::SUCCESS)
+}
+
+/// What is mounted from now on goes with this process, however it ends.
+fn keep_mounts_private() -> std::io::Result<()> {
+    crate::namespace::unshare(UnshareFlags::NEWNS)?;
+    Ok(mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?)
 }
 
 /// The arguments, or the exit code after help or a complaint was printed.
@@ -109,7 +125,11 @@ fn one(
     match work {
         _ if site.disk.is_some() => {}
         BenchmarkWork::PgBench { .. } => site.start_server()?,
-        _ => site.within(|| Ok(work.prepare(site.directory())?))?,
+        // Not in this process: killed with a file open on its own mount, it could never end.
+        _ if work.overwrites() => {
+            site.within(|| in_process(plan, site.directory(), work, MOMENT))?;
+        }
+        _ => {}
     }
     site.settle()?;
     let (paths, all, begun) = (site.processor_time(), machine::busy_time(), Instant::now());
@@ -119,7 +139,7 @@ fn one(
             site.within(|| database::sqlite(site.directory(), journal, plan.time))?
         }
         (None, BenchmarkWork::PgBench { clients }) => site.pgbench(clients, plan.time)?,
-        (None, _) => site.within(|| in_process(plan, site.directory(), work))?,
+        (None, _) => site.within(|| in_process(plan, site.directory(), work, plan.time))?,
     };
     let operations = (rate * begun.elapsed().as_secs_f64()).max(1.0);
     let each = |spent: Duration| spent.as_secs_f64() * 1e6 / operations;
@@ -132,9 +152,14 @@ fn one(
     Ok(result)
 }
 
-fn in_process(plan: &BenchmarkPlan, directory: &Path, work: BenchmarkWork) -> Result<f64> {
+fn in_process(
+    plan: &BenchmarkPlan,
+    directory: &Path,
+    work: BenchmarkWork,
+    time: Duration,
+) -> Result<f64> {
     let [program, words @ ..] = &plan.worker[..] else { bail!("the program has a name") };
-    let seconds = plan.time.as_secs_f64().to_string();
+    let seconds = time.as_secs_f64().to_string();
     let mut command = Command::new(program);
     command.args(words).arg(directory).args(["--seconds", &seconds, "--work", &work.name()]);
     let done = command.stderr(Stdio::inherit()).output()?;

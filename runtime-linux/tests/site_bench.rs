@@ -1,12 +1,16 @@
 //! `havre bench` measures what it is asked to and leaves nothing behind. No time is judged. Needs
 //! root.
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
 
-use havre_core::status::State;
 use havre_linux::lab::{
     cluster::{Cluster, ClusterSpec},
-    has_program,
+    has_program, output_within,
 };
 
 use crate::{
@@ -48,10 +52,10 @@ fn another_release_gets_a_column_of_its_own() {
     if !is_root() {
         return;
     }
-    let places = ["--place", "parallel", "--place", "old second"];
+    let places = ["--place", "parallel", "--place", "second"];
     let table = bench_beside(&[], &[&BRIEF[..], &places].concat());
-    assert!(table.contains("native   parallel old second"), "{table}");
-    assert_eq!(figures(&table, "4 KiB write").len(), 3, "{table}");
+    assert!(table.contains("native     second   parallel old second"), "{table}");
+    assert_eq!(figures(&table, "4 KiB write").len(), 4, "{table}");
 }
 
 #[test]
@@ -67,7 +71,7 @@ fn copies_and_returns_are_timed_beside_rsync() {
         ("first copy of 1.2 MiB", 3),
         ("first copy of a file of 1 TiB", 2),
         ("return after 60ms of quiet", 2),
-        ("  its rate meanwhile", 2),
+        ("  the writer's rate", 2),
     ] {
         assert_eq!(figures(&table, row).len(), columns, "{row}: {table}");
     }
@@ -91,7 +95,7 @@ fn a_real_pair_is_measured_by_a_module_that_is_removed_from_both_nodes() {
     };
     let mut cluster = Cluster::build(directory.path(), program(), spec).expect("a laboratory");
     (0..3).for_each(|member| cluster.start(member).expect("it starts"));
-    let begun = std::time::Instant::now();
+    let begun = Instant::now();
     while cluster.havre(0, &["-H", "node2", "module", "list"]).is_err() {
         assert!(begun.elapsed().as_secs() < 60, "the daemons do not answer");
     }
@@ -105,15 +109,25 @@ fn a_real_pair_is_measured_by_a_module_that_is_removed_from_both_nodes() {
     let table = bench("node2").expect("it measures");
     assert_eq!(figures(&table, "4 KiB write").len(), 3, "{table}");
     for node in [0, 1] {
-        let states: Vec<State> = cluster
-            .snapshot(node)
-            .expect("it runs")
-            .node
-            .modules
-            .iter()
-            .map(|module| module.state)
-            .collect();
-        assert_eq!(states, []);
+        assert!(cluster.snapshot(node).expect("it runs").node.modules.is_empty());
         assert_empty(&cluster.lab().machine(node).disk(0));
     }
+}
+
+#[test]
+fn a_target_whose_disk_is_full_ends_the_measurement_with_that_reason() {
+    let _turn = turn::take();
+    if !is_root() {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let script = r#"cd "$1" && mkdir a b && mount -t tmpfs -o size=24m none b &&
+        "$0" bench a --target b --place second --rounds 1 --only "write + fdatasync""#;
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script]).arg(program()).arg(directory.path());
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let done = output_within(child, Duration::from_secs(120)).expect("it ends");
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(said.contains("the secondary was lost meanwhile: the other node says"), "{said}");
+    assert_empty(&directory.path().join("a"));
 }

@@ -90,7 +90,16 @@ impl BenchmarkSetting {
             bail!("the measurement mounts a file system, which needs root: run it with sudo");
         }
         let target = self.target.as_ref().unwrap_or(&self.directory);
-        Ok([existing_directory(&self.directory)?, existing_directory(target)?])
+        let both = [existing_directory(&self.directory)?, existing_directory(target)?];
+        for directory in &both {
+            if rustix::fs::statfs(directory)?.f_type == libc::FUSE_SUPER_MAGIC {
+                eprintln!(
+                    "{} lies on FUSE, as replicated directories do: `native` is not the disk",
+                    directory.display()
+                );
+            }
+        }
+        Ok(both)
     }
 
     /// The other release.
@@ -201,9 +210,16 @@ fn places(arguments: &BenchmarkArguments) -> Result<Vec<DirectoryKind>> {
     all.extend(arguments.other.iter().map(|_| DirectoryKind::Other));
     all.extend(DirectoryKind::DISKS.iter().filter(|_| arguments.block));
     let (only, names) = (&arguments.place, Vec::from_iter(all.iter().map(|place| place.name())));
-    all.retain(|place| only.is_empty() || place.is_base() || only.contains(&place.name().into()));
+    let fits =
+        |name: &str, asked: &String| name == asked || name.strip_prefix("old ") == Some(asked);
+    all.retain(|place| {
+        only.is_empty() || place.is_base() || only.iter().any(|asked| fits(place.name(), asked))
+    });
     let known = names[1..].join(", ");
-    ensure!(all.len() > 1, "nothing to compare: --place fits no column; there are: {known}");
+    for asked in only.iter().filter(|asked| !names.contains(&asked.as_str())) {
+        eprintln!("--place {asked} fits no column; there are: {known}");
+    }
+    ensure!(all.len() > 1, "nothing to compare");
     Ok(all)
 }
 
@@ -212,8 +228,14 @@ fn works(arguments: &BenchmarkArguments) -> Result<Vec<BenchmarkWork>> {
     let only = &arguments.only;
     let all: &[BenchmarkWork] = if arguments.block { &block::WORKS } else { &BenchmarkWork::ALL };
     let (sqlite, postgresql) = (is_installed("sqlite3"), DatabaseServer::is_installed());
-    let asked =
-        |work: &BenchmarkWork| only.is_empty() || only.iter().any(|o| work.name().contains(o));
+    let fits = |work: &BenchmarkWork, part: &String| {
+        work.name().to_lowercase().contains(&part.to_lowercase())
+    };
+    let asked = |work: &BenchmarkWork| only.is_empty() || only.iter().any(|part| fits(work, part));
+    for part in only.iter().filter(|part| !all.iter().any(|work| fits(work, part))) {
+        let known = Vec::from_iter(all.iter().map(|work| work.name())).join("\n  ");
+        eprintln!("--only {part} fits no work; there are:\n  {known}");
+    }
     let possible = |work: &BenchmarkWork| match work {
         BenchmarkWork::Sqlite(_) => sqlite,
         BenchmarkWork::PgBench { .. } => postgresql,
@@ -224,7 +246,6 @@ fn works(arguments: &BenchmarkArguments) -> Result<Vec<BenchmarkWork>> {
     for work in left_out {
         println!("left out, not installed: {}", work.name());
     }
-    let known = Vec::from_iter(all.iter().map(|work| work.name())).join("\n  ");
-    ensure!(!works.is_empty(), "nothing to measure: --only fits no work; there are:\n  {known}");
+    ensure!(!works.is_empty(), "nothing to measure");
     Ok(works)
 }

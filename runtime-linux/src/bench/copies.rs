@@ -122,6 +122,7 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
         "Havre encrypts, and counts until the secondary is in sync. rsync does not encrypt, and"
     );
     println!("counts until its copy is on the disk; for a return it sends one file of that size.");
+    println!("Empty cells were not measured.");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -57,7 +57,7 @@ impl MeasuredSettings {
             "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"off\" quorum=\"none\">\
              <heart timeout=\"30000\"><heartbeat name=\"{lan}\" ident=\"flow\"/></heart>\
              <rfs async=\"{}\" write=\"{write}\"><replicated dir=\"{path}\"{direct}/></rfs>\
-             </service></safe>\n",
+             <user/></service></safe>\n",
             contract_word(self.contract),
         ))
     }
@@ -78,8 +78,7 @@ impl DaemonPair {
         program: &Path,
         settings: MeasuredSettings,
     ) -> Result<Self> {
-        let make =
-            |within| LaboratoryDirectory::create_in(within, "bench")?.with_sweeper().context("sh");
+        let make = |within| LaboratoryDirectory::swept_in(within, "bench");
         let files = [make(here)?, make(there)?];
         let (lab, directory) = (files[0].path(), files[0].path().join("data"));
         fs::create_dir(&directory)?;

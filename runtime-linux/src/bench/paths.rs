@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
@@ -43,13 +43,17 @@ const CLUSTER: &str = "<cluster><lans><lan name=\"default\">\
     </lan></lans></cluster>";
 /// Longest wait for the two sides to be in sync.
 const SYNC_LIMIT: Duration = Duration::from_secs(60);
+const FIRST: Generation =
+    Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Forced };
 /// Where the source listens.
 pub(super) const PORT: u16 = 7000;
 
 /// Source and target, in sync.
 pub(super) struct DataPathPair {
     /// The source is dropped first: a target without its source would only try to reconnect.
-    volumes: [VolumeHandle; 2],
+    volumes: [Arc<VolumeHandle>; 2],
+    /// Why the source has gone on alone.
+    lost: Arc<OnceLock<String>>,
     _cable: Cable,
 }
 
@@ -74,11 +78,18 @@ impl DataPathPair {
                 trust: SyncTrust::noted_in(bases[end].join("unsynced")),
                 seed: 1,
             });
-        let (source, news) = cable.at(0, || start(here))?;
+        let (source, mut news) = cable.at(0, || start(here))?;
         let (target, _) = cable.at(1, || start(there))?;
-        let pair = Self { volumes: [source, target], _cable: cable };
-        get_in_sync(|end, request| ask(&pair.volumes[end], request), news)?;
+        let pair =
+            Self { volumes: [source, target].map(Arc::new), lost: Arc::default(), _cable: cable };
+        get_in_sync(|end, request| ask(&pair.volumes[end], request), &mut news)?;
+        let (source, lost) = (Arc::downgrade(&pair.volumes[0]), Arc::clone(&pair.lost));
+        std::thread::Builder::new().spawn(move || go_on_alone(&source, news, &lost))?;
         Ok(pair)
+    }
+
+    pub(super) fn lost(&self) -> Option<&str> {
+        self.lost.get().map(String::as_str)
     }
 
     pub(super) fn close(&self) -> Result<()> {
@@ -86,12 +97,28 @@ impl DataPathPair {
     }
 }
 
+/// In place of the control loop: without it, barriers would wait for ever for a target that failed.
+fn go_on_alone(
+    source: &Weak<VolumeHandle>,
+    mut news: UnboundedReceiver<VolumeNews>,
+    lost: &OnceLock<String>,
+) {
+    while let Some(news) = news.blocking_recv() {
+        if let (VolumeNews::PeerLost { reason }, Some(source)) = (news, source.upgrade()) {
+            lost.get_or_init(|| reason);
+            // It fails only if the source has ended too.
+            let _ =
+                ask(&source, VolumeRequest::Solo { generation: Generation { number: 2, ..FIRST } });
+        }
+    }
+}
+
 /// Has end 0 serve and end 1 follow. `news` are those of end 0.
 pub(super) fn get_in_sync(
     ask: impl Fn(usize, VolumeRequest) -> Result<()>,
-    mut news: UnboundedReceiver<VolumeNews>,
+    news: &mut UnboundedReceiver<VolumeNews>,
 ) -> Result<()> {
-    let generation = Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Forced };
+    let generation = FIRST;
     ask(0, VolumeRequest::Prepare)?;
     ask(0, VolumeRequest::Serve { generation })?;
     ask(0, VolumeRequest::Admit { peer: NodeId(1), full: false })?;

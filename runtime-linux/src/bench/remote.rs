@@ -2,9 +2,11 @@
 //! removed by the commands that an administrator would give.
 
 use std::{
+    fs::File,
     os::unix::{net::UnixStream, process::CommandExt as _},
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -28,7 +30,7 @@ use crate::lab::{
 };
 
 /// Longest wait for the two empty copies to be in sync.
-const SYNC_LIMIT: Duration = Duration::from_secs(40);
+const SYNC_LIMIT: Duration = Duration::from_secs(20);
 
 /// The other node, and the way to it.
 #[derive(Debug, Clone)]
@@ -36,6 +38,8 @@ pub(super) struct RemoteNode {
     state_dir: PathBuf,
     pub(super) name: String,
     lan: String,
+    /// Held for as long as the measurement runs.
+    _lock: Arc<File>,
 }
 
 impl RemoteNode {
@@ -58,27 +62,37 @@ impl RemoteNode {
                 "cluster.xml has no <lan>{which} with just this node and {name}, as a mirror needs"
             )
         })?;
-        let found =
-            Self { state_dir: state_dir.to_owned(), name: name.to_owned(), lan: lan.name.clone() };
-        found.havre(&["-H", name, "module", "list"])?;
-        if found.status().is_some() {
+        let path = state_dir.join("bench.lock");
+        let lock = File::create(&path).with_context(|| path.display().to_string())?;
+        ensure!(lock.try_lock().is_ok(), "another measurement runs on this node: wait for its end");
+        let (state_dir, _lock) = (state_dir.to_owned(), Arc::new(lock));
+        let found = Self { state_dir, name: name.to_owned(), lan: lan.name.clone(), _lock };
+        if found.has_module()? {
             bail!(
-                "another measurement runs, or was killed. If so, remove its module:\n{}",
+                "there is a module {MODULE}. Unless {name} is measuring, remove it:\n{}",
                 found.removal()
             );
         }
         Ok(found)
     }
 
-    fn havre(&self, words: &[&str]) -> Result<()> {
+    /// Whether either node has the module.
+    fn has_module(&self) -> Result<bool> {
+        let lists =
+            [self.havre(&["module", "list"])?, self.havre(&["-H", &self.name, "module", "list"])?];
+        Ok(lists.iter().flat_map(|list| list.split_whitespace()).any(|word| word == MODULE))
+    }
+
+    /// Gives a command, and returns what it printed.
+    fn havre(&self, words: &[&str]) -> Result<String> {
         let mut command = Command::new(std::env::current_exe().context("this program")?);
         command.arg("--state-dir").arg(&self.state_dir).args(words);
         // A group of its own: Ctrl-C must not leave a change half made.
         let done = command.stdin(Stdio::null()).process_group(0).output()?;
         let said = [done.stdout, done.stderr].concat();
-        let said = String::from_utf8_lossy(&said);
-        ensure!(done.status.success(), "havre {}: {}", words.join(" "), said.trim());
-        Ok(())
+        let said = String::from_utf8_lossy(&said).replace("havre: ", "");
+        ensure!(done.status.success(), "`havre {}` says: {}", words.join(" "), said.trim());
+        Ok(said)
     }
 
     fn status(&self) -> Option<ModuleStatus> {
@@ -166,11 +180,12 @@ fn scripts(directory: &Path) -> Result<Vec<(String, String)>> {
         (quoted(Some(directory))?, quoted(own)?, quoted(own.and_then(Path::parent))?);
     let check = format!(
         "[ -d {given} ] && exit 0\n\
-         echo {given} is no directory on $(uname -n): make it there, on the disk to be measured\n\
+         echo {given} is no directory on this node: make it, on the disk to be measured\n\
          exit 1"
     );
     let texts = [
-        ("confcheck", format!("({check}) && mkdir -p {data}")),
+        ("confcheck", check),
+        ("config", format!("mkdir -p {data}")),
         ("deconfig", format!("rm -rf --one-file-system {own}")),
     ];
     Ok(texts.map(|(name, text)| (name.to_owned(), format!("#!/bin/sh\n{text}\n"))).into())
@@ -181,7 +196,7 @@ impl Drop for RemoteModule {
         let node = &self.0;
         // A step fails also where the module never came.
         let failures = Vec::from_iter(node.removing().iter().filter_map(|w| node.havre(w).err()));
-        if node.status().is_some() || node.havre(&["-H", &node.name, "module", "list"]).is_err() {
+        if node.has_module().unwrap_or(true) {
             failures.iter().for_each(|error| eprintln!("{error:#}"));
             eprintln!("{MODULE} may be left. Remove it:\n{}", node.removal());
         }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use havre_core::{
     config::module::{BarrierAcknowledgement, DirectWrites, WriteMode},
     status::State,
@@ -145,7 +145,7 @@ impl BenchmarkDirectory {
     pub(super) fn open(plan: &BenchmarkPlan, place: DirectoryKind) -> Result<Self> {
         let [here, there] = &plan.directories;
         let here = plan.other.as_ref().filter(|_| place == DirectoryKind::Other).unwrap_or(here);
-        let make = |within| LaboratoryDirectory::create_in(within, "bench");
+        let make = |within| LaboratoryDirectory::swept_in(within, "bench");
         let bases = [make(here)?, make(there)?];
         let paths = bases.each_ref().map(|base| base.path().to_owned());
         for path in paths.iter().flat_map(|base| [base.join("data"), base.join("state")]) {
@@ -216,15 +216,17 @@ impl BenchmarkDirectory {
 
     /// Fails if the source has gone on alone: it would be measured as faster than it is.
     pub(super) fn ensure_replicated(&self) -> Result<()> {
-        let is_in_sync = match &self.server {
+        let lost = match &self.server {
             DirectoryServer::Daemons(pair) => (pair.cluster.status(0, daemons::MODULE))
-                .is_some_and(|status| status.state == State::Prim),
-            DirectoryServer::Remote(module) => module.is_in_sync(),
-            // Without a control loop barriers wait for the target for ever.
-            _ => true,
+                .is_none_or(|status| status.state != State::Prim)
+                .then_some("is its disk full?"),
+            DirectoryServer::Remote(module) => {
+                (!module.is_in_sync()).then_some("`havre log -m havre-bench` says why")
+            }
+            DirectoryServer::DataPaths(pair) => pair.lost(),
+            DirectoryServer::Kernel | DirectoryServer::Mount { .. } => None,
         };
-        ensure!(is_in_sync, "the secondary was lost meanwhile: has its disk room for 2 GiB?");
-        Ok(())
+        lost.map_or(Ok(()), |why| bail!("the secondary was lost meanwhile: {why}"))
     }
 
     fn pids(&self) -> Vec<u32> {

@@ -99,14 +99,9 @@ impl BenchmarkWork {
         }
     }
 
-    /// Makes the file that the work overwrites, if it does.
-    pub(super) fn prepare(self, directory: &Path) -> io::Result<()> {
-        match self {
-            Self::WriteSync | Self::Random | Self::Direct { .. } | Self::Threads { .. } => {
-                filled(directory, 0).map(drop)
-            }
-            _ => Ok(()),
-        }
+    /// Whether it first fills a file, unless that is there.
+    pub(super) const fn overwrites(self) -> bool {
+        matches!(self, Self::WriteSync | Self::Random | Self::Direct { .. } | Self::Threads { .. })
     }
 
     /// Does the work in `directory` for about `time`; operations per second.

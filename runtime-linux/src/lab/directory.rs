@@ -25,8 +25,13 @@ impl LaboratoryDirectory {
         Ok(made)
     }
 
-    /// The same in another directory than the system's temporary one.
-    pub(crate) fn create_in(within: &Path, what: &str) -> Result<Self> {
+    /// The same in another directory than the system's temporary one, with a
+    /// [sweeper](Self::with_sweeper).
+    pub(crate) fn swept_in(within: &Path, what: &str) -> Result<Self> {
+        Self::create_in(within, what)?.with_sweeper().context("sh")
+    }
+
+    fn create_in(within: &Path, what: &str) -> Result<Self> {
         for number in 0..1_000 {
             let name = format!("havre-{what}-{}-{number}", std::process::id());
             let path = within.join(name);

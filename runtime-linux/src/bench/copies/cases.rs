@@ -79,8 +79,7 @@ pub(super) struct CopyTrial {
 impl CopyTrial {
     /// Makes the data of a case, for all its rounds.
     pub(super) fn write(&self, case: CopyCase) -> Result<LaboratoryDirectory> {
-        let store =
-            LaboratoryDirectory::create_in(&self.directories[0], "bench")?.with_sweeper()?;
+        let store = LaboratoryDirectory::swept_in(&self.directories[0], "bench")?;
         case.data(self.shrink).write(&store.path().join(TREE))?;
         Ok(store)
     }
@@ -193,13 +192,14 @@ impl CopyTrial {
         let row =
             format!("first copy of {} beside a writer, s", CopyCase::Writer.data(self.shrink));
         let mut figures = vec![(row, took)];
-        figures.push((
-            "  its rate meanwhile, to that without a secondary".into(),
-            Some(beside / alone),
-        ));
+        figures
+            .push(("  the writer's rate meanwhile / its rate alone".into(), Some(beside / alone)));
         if took.is_some() {
             let in_sync = rate(&|took| took < span)?;
-            figures.push(("  its rate meanwhile, to that in sync".into(), Some(beside / in_sync)));
+            figures.push((
+                "  the writer's rate meanwhile / its rate in sync".into(),
+                Some(beside / in_sync),
+            ));
         }
         Ok(figures)
     }
@@ -215,7 +215,7 @@ impl CopyTrial {
             figures.push((self.first_row(case), time(&store.join(TREE))?));
         }
         if case == CopyCase::Large {
-            let one = LaboratoryDirectory::create_in(&self.directories[0], "bench")?;
+            let one = LaboratoryDirectory::swept_in(&self.directories[0], "bench")?;
             CopiedData::dense(1, self.changed_mib() * MIB).write(one.path())?;
             figures.push((self.return_row(), time(one.path())?));
         }

@@ -31,7 +31,7 @@ impl Drop for Started {
 
 /// Seconds until a copy of `from` is durable in a new directory inside `within`.
 pub(super) fn copy(from: &Path, within: &Path, limit: Duration) -> Result<Figure> {
-    let (to, cable) = (LaboratoryDirectory::create_in(within, "bench")?, Cable::new()?);
+    let (to, cable) = (LaboratoryDirectory::swept_in(within, "bench")?, Cable::new()?);
     let settings = format!(
         "use chroot = no\nuid = 0\ngid = 0\nreverse lookup = no\nlog file = /dev/null\n\
          [copy]\npath = {}/copy\nread only = no\n",

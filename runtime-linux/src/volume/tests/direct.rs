@@ -7,6 +7,8 @@ use havre_core::config::module::DirectWrites;
 use super::*;
 use crate::bench::aio::{self, AlignedBlock, BLOCK, WriteRhythm};
 
+type Write = fn(File);
+
 fn running(direct: DirectWrites) -> Pair {
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     pair.source.settings.rfs.directories[0].direct = direct;
@@ -33,7 +35,7 @@ fn a_direct_write_with_o_dsync_waits_for_the_other_node_however_it_is_made() {
     if needs_root() {
         return;
     }
-    let writes: [(&str, fn(File)); 2] = [
+    let writes: [(&str, Write); 2] = [
         ("pwrite", |file| file.write_all_at(AlignedBlock::new(7).block(), 0).expect("write")),
         ("io_submit", |file| {
             aio::write(&file, 1, WriteRhythm::Steady, Duration::from_millis(20), || 0)
