@@ -395,6 +395,9 @@ pub enum VolumeRequest {
     Serve {
         /// The generation under which changes are made.
         generation: Generation,
+        /// That generation is not on record yet: nothing is acknowledged before `Solo`, and
+        /// [`VolumeNews::BarrierHeld`] tells when something waits for it.
+        held: bool,
     },
     /// Source: let the peer's data path connect, resynchronise it, then ship changes to it.
     /// The data path reports `CaughtUp` at the moment from which it completes barriers only
@@ -473,6 +476,8 @@ pub enum VolumeNews {
     /// The other data path is gone, refuses, or is too slow. A source that was caught up
     /// completes no barrier until `Solo` or until the peer is caught up again.
     PeerLost { reason: String },
+    /// The first request waits for `Solo` at a source that was opened with `held`.
+    BarrierHeld,
     /// The local disk or mount failed: this copy cannot be relied on until it is
     /// resynchronised.
     Failed {

@@ -110,6 +110,10 @@ mutants! {
     WaitsForSickSecondary,
     /// A node whose start has failed stops, and leaves its peer outdated.
     NoFailback,
+    /// A new primary begins its generation before the application needs it.
+    GenerationBegunEarly,
+    /// A new primary acknowledges barriers before its generation is on record.
+    BarrierBeforeGeneration,
     /// A node that was restored from a snapshot passes for one that was only switched off.
     SnapshotNotNoticed,
     /// A secondary does not keep what its primary has marked.

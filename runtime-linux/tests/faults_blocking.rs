@@ -49,12 +49,22 @@ const FAULT: Duration = Duration::from_secs(6);
 
 /// A pair that is not started yet. Its `stop_prim` creates `stopped` in `directory`.
 fn pair_in(directory: &Path, disks: Disks) -> LaboratoryPair {
+    let touch = format!("touch {}/stopped", directory.display());
+    pair_with(directory, disks, ("stop_prim", &touch))
+}
+
+/// A pair that is not started yet, and one of whose scripts begins with `command`.
+pub(crate) fn pair_with(
+    directory: &Path,
+    disks: Disks,
+    (script, command): (&str, &str),
+) -> LaboratoryPair {
     let data = directory.join("disk/data");
     fs::create_dir_all(&data).expect("a new directory");
     let mut spec = ledger_in(&data, program());
     spec.timeout = TIMEOUT;
-    for (_, text) in spec.scripts.iter_mut().filter(|(name, _)| name == "stop_prim") {
-        *text = text.replacen('\n', &format!("\ntouch {}/stopped\n", directory.display()), 1);
+    for (_, text) in spec.scripts.iter_mut().filter(|(name, _)| name == script) {
+        *text = text.replacen('\n', &format!("\n{command}\n"), 1);
     }
     let setup = PairSetup { disks, ..PairSetup::default() };
     LaboratoryPair::build_on(setup, directory, program(), spec).expect("root may build it")

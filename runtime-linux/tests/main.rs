@@ -24,6 +24,7 @@ mod farm_support;
 mod fault_support;
 mod faults_blocking;
 mod faults_clones;
+mod faults_disks;
 mod faults_farm;
 mod faults_pair;
 mod faults_quarantine;

@@ -290,8 +290,12 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         if let VolumeRequest::Probe(StorageProbe { target: StorageTarget::StateDisk, max_age }) =
             request
         {
-            let path = self.state_dir.join(PROBE_FILE);
-            return on_a_thread(move || DiskProbe { module, max_age }.at(&path)).await;
+            let (path, records) = (self.state_dir.join(PROBE_FILE), self.records.clone());
+            let probe = move || match (DiskProbe { module, max_age }).at(&path) {
+                Outcome::Done => outcome(records.prove(module).map_err(|error| error.to_string())),
+                failed => failed,
+            };
+            return on_a_thread(probe).await;
         }
         let Some(leaves) = self.leaves(module) else { return unknown(module) };
         match &leaves.volume {

@@ -169,6 +169,16 @@ impl Store {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Whether the next record can probably be written. It writes nothing, so it never waits for a
+    /// busy disk.
+    fn looks_writable(&self) -> bool {
+        #[cfg(unix)]
+        if rustix::fs::access(&self.dir, rustix::fs::Access::WRITE_OK).is_err() {
+            return false;
+        }
+        self.reserve().exists()
+    }
+
     fn spare(&self) -> PathBuf {
         self.dir.join("spare")
     }

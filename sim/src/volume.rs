@@ -77,7 +77,7 @@ enum VolumeDiskJob {
     /// Writing a label, its note or the mark before it, or making that durable.
     Label { step: label::LabelStep, first: bool, flush: bool },
     /// A storage probe of the control loop.
-    Probe { op: OpId },
+    Probe { op: OpId, area: DiskArea },
     /// A read of the application.
     Read { call: CallId },
     /// For the source side; ignored if that role has ended since.
@@ -332,7 +332,7 @@ impl SimVolume {
                     return out.push(VolumeAction::Completed { op, outcome: Outcome::Done });
                 }
             };
-            return self.disk(VolumeDiskJob::Probe { op }, DiskOp::Probe(area), out);
+            return self.disk(VolumeDiskJob::Probe { op, area }, DiskOp::Probe(area), out);
         }
         if request == VolumeRequest::Fence {
             // At once, whatever is under way.
@@ -377,13 +377,13 @@ impl SimVolume {
                 self.finish(outcome, out);
             }
             (VolumeRequest::Prepare, _) => self.finish(Outcome::Done, out),
-            (VolumeRequest::Serve { generation }, VolumeSide::Source(_)) => {
+            (VolumeRequest::Serve { generation, held }, VolumeSide::Source(_)) => {
                 self.source(now, out, |side, cx| {
-                    side.order(op, SourceOrder::Serve(generation), cx);
+                    side.order(op, SourceOrder::Serve { generation, held }, cx);
                 });
             }
-            (VolumeRequest::Serve { generation }, VolumeSide::Idle) => {
-                self.become_source(generation);
+            (VolumeRequest::Serve { generation, held }, VolumeSide::Idle) => {
+                self.become_source(generation, held);
                 self.finish(Outcome::Done, out);
             }
             (VolumeRequest::Serve { .. }, VolumeSide::Target(_)) => {
@@ -435,9 +435,9 @@ impl SimVolume {
             return;
         };
         match (request, &self.role) {
-            (VolumeRequest::Serve { generation }, VolumeSide::Target(_)) => {
+            (VolumeRequest::Serve { generation, held }, VolumeSide::Target(_)) => {
                 if outcome == Outcome::Done {
-                    self.become_source(generation);
+                    self.become_source(generation, held);
                 }
                 self.finish(outcome, out);
             }
@@ -462,7 +462,7 @@ impl SimVolume {
         self.run_queue(now, out);
     }
 
-    fn become_source(&mut self, generation: Generation) {
+    fn become_source(&mut self, generation: Generation, held: bool) {
         self.life += 1;
         let config = &self.config;
         let bytes = config.region_blocks * 4_096;
@@ -473,7 +473,8 @@ impl SimVolume {
         };
         let marks = self.marks.iter().flatten().copied();
         let rng = self.rng.split(self.life);
-        let machine = ReplicationSource::new(source, generation, Intent::recovered(marks), rng);
+        let mut machine = ReplicationSource::new(source, generation, Intent::recovered(marks), rng);
+        machine.hold_barriers(held);
         self.role = VolumeSide::Source(Box::new(SimulatedSource::new(machine)));
     }
 
@@ -521,9 +522,11 @@ impl SimVolume {
             VolumeDiskJob::Rewrite => self.rewritten(now, done, out),
             VolumeDiskJob::RecoverFlush => self.recovery_flushed(now, &done, out),
             VolumeDiskJob::Clear => {}
-            VolumeDiskJob::Probe { op } => {
+            VolumeDiskJob::Probe { op, area } => {
                 let outcome = match done {
-                    DiskDone::Failed(DiskError::Full) => Outcome::Full("the data".to_owned()),
+                    DiskDone::Failed(DiskError::Full) if area == DiskArea::Data => {
+                        Outcome::Full("the data".to_owned())
+                    }
                     DiskDone::Failed(error) => Outcome::Failed(error.to_string()),
                     _ => Outcome::Done,
                 };

@@ -22,14 +22,14 @@ const SEEDS: u64 = 600;
 
 /// A seed for each bug: a short run in which it shows. To be looked for anew, as above, when plans
 /// or machines change.
-pub(crate) const KNOWN: [(Mutant, u64); 30] = [
+pub(crate) const KNOWN: [(Mutant, u64); 29] = [
     (Mutant::LeaseOutlivesPromise, 1_003),
     (Mutant::NoBootHold, 1_173),
     (Mutant::WitnessGrantsBeforeDurable, 1_454),
     (Mutant::WitnessForgetsLeases, 1_040),
     (Mutant::SoloBeforeCommit, 1_035),
     (Mutant::OutdatedMayPromote, 1_518),
-    (Mutant::ConsentBeforeDurable, 1_319),
+    (Mutant::ConsentBeforeDurable, 1_518),
     (Mutant::MemoryCountsAsDisk, 1_009),
     (Mutant::LabelIgnored, 1_170),
     (Mutant::ConsistentTooEarly, 1_008),
@@ -40,9 +40,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 30] = [
     (Mutant::ClearMarksEarly, 1_002),
     (Mutant::AckBeforeReceipt, 1_008),
     (Mutant::EnlistBeforeFinalPass, 1_000),
-    (Mutant::CompleteBarrierWhileOrphaned, 1_228),
+    (Mutant::CompleteBarrierWhileOrphaned, 1_240),
     (Mutant::FenceIgnored, 1_036),
-    (Mutant::TargetAcksBeforeSync, 1_441),
     (Mutant::CaughtUpTooEarly, 1_002),
     (Mutant::PromoteWithoutDrain, 1_234),
     (Mutant::TargetMarksIgnored, 1_010),
@@ -56,7 +55,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 30] = [
 ];
 
 /// Bugs that need checkers or one lasting fault, unlike random plans, and a scenario for each.
-const BY_SCENARIO: [(Mutant, &str); 16] = [
+const BY_SCENARIO: [(Mutant, &str); 19] = [
+    (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
     (Mutant::PromoteBeforeSettled, "sick/power-cut-in-a-slow-takeover"),
     (Mutant::NewestRunWins, "clones/clone-of-the-primary"),
     (Mutant::LoopForever, "checkers/t-chk-01a-process-restart"),
@@ -69,6 +69,8 @@ const BY_SCENARIO: [(Mutant, &str); 16] = [
     (Mutant::OutdatesWithoutProof, "sick/disk-of-primary-fails"),
     (Mutant::WaitsForSickSecondary, "sick/replication-network-down"),
     (Mutant::NoFailback, "sick/failed-start-goes-back"),
+    (Mutant::GenerationBegunEarly, "sick/disk-fails-during-the-start"),
+    (Mutant::BarrierBeforeGeneration, "sick/disk-fails-after-a-commit-during-the-start"),
     (Mutant::SourceMarksForgotten, "sick/both-lose-power-after-a-young-snapshot"),
     (Mutant::RecentMarksCleared, "regressions/0020-checkpoint-after-a-snapshot"),
     (Mutant::FullDiskNotNoticed, "sick/disk-of-an-idle-secondary-is-full"),

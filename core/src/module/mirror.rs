@@ -22,6 +22,7 @@
 mod acquiring;
 mod call;
 mod consent;
+mod deferral;
 mod directory;
 mod edition;
 mod handback;
@@ -68,6 +69,7 @@ use crate::{
 
 pub use self::settings::MirrorSettings;
 use self::{
+    deferral::DeferredGeneration,
     directory::DirectoryCheck,
     edition::EditionWatch,
     handback::{Failback, PromotionStage},
@@ -210,6 +212,7 @@ pub struct Mirror {
     /// The stop that is under way is a `forcestop`, or follows a fence.
     leaving_is_forced: bool,
     promotion: PromotionStage,
+    deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
     /// The stop that is under way ends a failback: the peer is to take over.
     hands_back: bool,
@@ -269,6 +272,7 @@ impl Mirror {
             stop_goal: None,
             leaving_is_forced: false,
             promotion: PromotionStage::None,
+            deferred: None,
             failback: None,
             hands_back: false,
             last_failed_start: None,
@@ -372,6 +376,9 @@ impl Mirror {
         }
         if !self.mode.admits() {
             self.admission = Admission::default();
+        }
+        if self.link() != Some(SecondaryProgress::Orphaned) {
+            self.deferred = None;
         }
         if !matches!(self.mode, MirrorMode::Stopping { .. } | MirrorMode::Fencing { .. }) {
             (self.stop_goal, self.leaving_is_forced) = (None, false);

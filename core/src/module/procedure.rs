@@ -53,6 +53,15 @@ impl StopGoal {
     }
 }
 
+/// When the generation of a promotion is put on record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GenerationStart {
+    /// Before the data path opens.
+    AtOnce,
+    /// When the application needs it; see `mirror/deferral.rs`.
+    Deferred,
+}
+
 /// STOP to WAIT.
 pub fn start(shape: MirrorProcedureOptions) -> RunningProcedure {
     let mut steps = vec![
@@ -84,24 +93,29 @@ pub fn promote(
     shape: MirrorProcedureOptions,
     from: State,
     before: Vec<RecordChange>,
-    generation: Generation,
+    (generation, begins): (Generation, GenerationStart),
     handed: bool,
 ) -> RunningProcedure {
+    let held = begins == GenerationStart::Deferred;
     let mut changes = before;
-    changes.extend([RecordChange::Advance(generation), RecordChange::WasPrimary(true)]);
+    changes.push(if held { RecordChange::Settled } else { RecordChange::Advance(generation) });
+    changes.push(RecordChange::WasPrimary(true));
     let mut steps = Vec::new();
     let settles = !mutant::active(Mutant::PromoteBeforeSettled);
     if from == State::Second && shape.replicated && shape.on_receipt && settles {
         // What was received must be durable before the record calls this copy complete.
         steps.push(ProcedureStep::Volume(VolumeRequest::Settle));
     }
-    steps.extend([ProcedureStep::Commit(generation), ProcedureStep::Record(changes)]);
+    if !held {
+        steps.push(ProcedureStep::Commit(generation));
+    }
+    steps.push(ProcedureStep::Record(changes));
     if from == State::Second {
         steps.push(ProcedureStep::Script(StopSecond));
     }
     steps.push(ProcedureStep::Script(Transition));
     if shape.replicated {
-        steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation }));
+        steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held }));
     }
     steps.push(if handed { ProcedureStep::AddressTake } else { ProcedureStep::AddressAdd });
     if from == State::Second {
@@ -120,7 +134,7 @@ pub fn offer_data(before: Vec<RecordChange>, generation: Generation) -> RunningP
     let steps = vec![
         ProcedureStep::Commit(generation),
         ProcedureStep::Record(changes),
-        ProcedureStep::Volume(VolumeRequest::Serve { generation }),
+        ProcedureStep::Volume(VolumeRequest::Serve { generation, held: false }),
     ];
     RunningProcedure::new(Goal::Vacated, State::Wait, State::Wait, ScriptAction::Start, steps)
 }
@@ -142,7 +156,7 @@ pub fn resume(
     changes.push(RecordChange::Advance(generation));
     let mut steps = vec![ProcedureStep::Commit(generation), ProcedureStep::Record(changes)];
     if shape.replicated {
-        steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation }));
+        steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held: false }));
     }
     steps.push(ProcedureStep::AddressAdd);
     RunningProcedure::new(Goal::Promoted, State::Alone, State::Alone, ScriptAction::Start, steps)

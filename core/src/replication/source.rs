@@ -29,6 +29,7 @@ use crate::{
     generation::Generation,
     ids::{OpId, Seq},
     machine::{Machine, Out, earliest},
+    mutant::{Mutant, active},
     replication::{
         intent::{BatchId, Intent},
         stream::{StreamElement, ToTarget},
@@ -91,6 +92,16 @@ impl SourceHealth {
     }
 }
 
+/// Whether the generation of a new source is on record. Until it is, the peer may take over, so
+/// nothing may be acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GenerationRecord {
+    Durable,
+    Deferred,
+    /// A request waits for it, and the control loop has been told.
+    Awaited,
+}
+
 #[derive(Debug, Clone, Copy)]
 struct OpenRequest {
     change: SourceRequest,
@@ -116,6 +127,7 @@ enum RequestStage {
 pub struct ReplicationSource {
     config: SourceConfig,
     generation: Generation,
+    record: GenerationRecord,
     rng: Rng,
     intent: Intent,
     mode: SourceState,
@@ -158,6 +170,7 @@ impl ReplicationSource {
             checkpoint: Checkpoint::new(),
             config,
             generation,
+            record: GenerationRecord::Durable,
             rng,
             intent,
             mode: SourceState::Solo,
@@ -181,6 +194,12 @@ impl ReplicationSource {
             received_at: Instant::ZERO,
             durable_at: Instant::ZERO,
         }
+    }
+
+    /// If `held`, a new source acknowledges nothing before the order `Solo`.
+    pub fn hold_barriers(&mut self, held: bool) {
+        let held = held && !active(Mutant::BarrierBeforeGeneration);
+        self.record = if held { GenerationRecord::Deferred } else { GenerationRecord::Durable };
     }
 
     pub const fn mode(&self) -> SourceMode {
@@ -244,7 +263,7 @@ impl ReplicationSource {
 
     fn order(&mut self, now: Instant, op: OpId, order: SourceOrder, out: &mut Out<SourceAction>) {
         match order {
-            SourceOrder::Serve(generation) => self.serve(generation, out),
+            SourceOrder::Serve { generation, held } => self.serve(generation, held, out),
             SourceOrder::Admit { full } => {
                 let full = full || self.admission.is_some_and(|earlier| earlier.full);
                 self.admission = Some(Admission { full });
@@ -257,7 +276,7 @@ impl ReplicationSource {
     }
 
     fn order_outcome(&self, order: SourceOrder) -> Outcome {
-        let serving = matches!(order, SourceOrder::Serve(_) | SourceOrder::Solo(_));
+        let serving = matches!(order, SourceOrder::Serve { .. } | SourceOrder::Solo(_));
         if serving && self.health == SourceHealth::Poisoned {
             return Outcome::Failed(
                 "the local disk failed: stop the module, repair the disk, start again".into(),
@@ -266,10 +285,11 @@ impl ReplicationSource {
         Outcome::Done
     }
 
-    fn serve(&mut self, generation: Generation, out: &mut Out<SourceAction>) {
+    fn serve(&mut self, generation: Generation, held: bool, out: &mut Out<SourceAction>) {
         if generation != self.generation {
             self.drop_stream(out);
             self.generation = generation;
+            self.hold_barriers(held);
         }
         if self.health == SourceHealth::Fenced {
             self.health = SourceHealth::Sound;
@@ -281,6 +301,7 @@ impl ReplicationSource {
             self.drop_stream(out);
         }
         self.generation = generation;
+        self.record = GenerationRecord::Durable;
         self.parted = false;
         if let SourceState::Resyncing(resync) = &mut self.mode {
             resync.stalled = false;

@@ -120,7 +120,7 @@ pub(super) fn get_in_sync(
 ) -> Result<()> {
     let generation = FIRST;
     ask(0, VolumeRequest::Prepare)?;
-    ask(0, VolumeRequest::Serve { generation })?;
+    ask(0, VolumeRequest::Serve { generation, held: false })?;
     ask(0, VolumeRequest::Admit { peer: NodeId(1), full: false })?;
     ask(1, VolumeRequest::Prepare)?;
     ask(1, VolumeRequest::Follow { source: NodeId(0), generation, keep_aside: None, full: false })?;

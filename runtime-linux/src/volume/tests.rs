@@ -195,7 +195,7 @@ impl Pair {
     #[track_caller]
     fn serve(&mut self) {
         let generation = generation(self.generation);
-        self.source.ask_ok(VolumeRequest::Serve { generation });
+        self.source.ask_ok(VolumeRequest::Serve { generation, held: false });
     }
 
     #[track_caller]
@@ -400,7 +400,7 @@ fn a_promoted_target_holds_everything_that_barriers_promised() {
         file.sync_all()
     });
     assert!(refused.is_err(), "a fenced source completes nothing");
-    pair.target.ask_ok(VolumeRequest::Serve { generation: generation(9) });
+    pair.target.ask_ok(VolumeRequest::Serve { generation: generation(9), held: false });
     for n in 0..50u8 {
         let content = fs::read(pair.target.path(&format!("f{n}"))).expect("there");
         assert!(content == pattern(5000, n));

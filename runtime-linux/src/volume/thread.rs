@@ -284,11 +284,11 @@ impl VolumeThread {
             (VolumeRequest::Prepare | VolumeRequest::Fence | VolumeRequest::Probe(_), _) => {
                 Some(Outcome::Done)
             }
-            (VolumeRequest::Serve { generation }, DataPathRole::Idle { .. }) => {
-                Some(outcome(self.become_source(*generation)))
+            (VolumeRequest::Serve { generation, held }, DataPathRole::Idle { .. }) => {
+                Some(outcome(self.become_source(*generation, *held)))
             }
-            (VolumeRequest::Serve { generation }, DataPathRole::Source(source)) => {
-                source.order(op, SourceOrder::Serve(*generation));
+            (VolumeRequest::Serve { generation, held }, DataPathRole::Source(source)) => {
+                source.order(op, SourceOrder::Serve { generation: *generation, held: *held });
                 None
             }
             (VolumeRequest::Serve { .. }, DataPathRole::Target(target)) => {
@@ -363,11 +363,11 @@ impl VolumeThread {
                 self.leave();
                 done
             }
-            (VolumeRequest::Serve { generation }, Some(DataPathRole::Target(_))) => {
+            (VolumeRequest::Serve { generation, held }, Some(DataPathRole::Target(_))) => {
                 if done != Outcome::Done {
                     return done;
                 }
-                outcome(self.become_source(*generation))
+                outcome(self.become_source(*generation, *held))
             }
             _ => done,
         }

@@ -55,7 +55,7 @@ fn reads_writes_and_flushes_allocate_nothing_on_either_node() -> anyhow::Result<
     let ((source, _), (target, mut news)) =
         (BlockVolume::start(here.clone())?, BlockVolume::start(there)?);
     let generation = Generation { number: 1, creator: NodeId(0), nonce: 0, origin: Origin::Forced };
-    source.order_and_wait(VolumeRequest::Serve { generation })?;
+    source.order_and_wait(VolumeRequest::Serve { generation, held: false })?;
     source.order_and_wait(VolumeRequest::Admit { peer: NodeId(1), full: false })?;
     target.order_and_wait(VolumeRequest::Follow {
         full: false,

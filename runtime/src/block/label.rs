@@ -70,10 +70,10 @@ impl ImageNotes {
 
     /// This node is about to change its images itself.
     pub(super) fn own_marks_begin(&self) -> io::Result<()> {
-        if self.has_own_marks() {
-            Ok(())
-        } else {
-            self.0.remove(FOLLOWER).map_err(io::Error::other)
+        match self.0.read(FOLLOWER) {
+            Ok(None) => Ok(()),
+            // A record that cannot be read now may be readable when a quarantine is decided.
+            _ => self.0.remove(FOLLOWER).map_err(io::Error::other),
         }
     }
 
@@ -145,4 +145,24 @@ pub(super) fn foreign_in_words(path: &Path, identity: CopyIdentity) -> Option<St
         CopyIdentity::Missing => "is gone",
     };
     Some(format!("{} {what}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_become_this_nodes_own_even_if_the_note_of_their_owner_cannot_be_read() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let notes = ImageNotes(Store::open(folder.path()).expect("opens"));
+        notes.marks_handed_over();
+        let path = folder.path().join(format!("{FOLLOWER}.record"));
+        let whole = std::fs::read(&path).expect("it was written");
+        std::fs::write(&path, "a bad read").expect("writes");
+        notes.own_marks_begin().expect("the note is removed");
+        if path.exists() {
+            std::fs::write(&path, whole).expect("writes");
+        }
+        assert!(notes.has_own_marks());
+    }
 }

@@ -79,8 +79,8 @@ impl BlockRoles {
                 source.order(now, FENCE, SourceOrder::Fence);
                 return Some(Outcome::Done);
             }
-            (Serve { generation }, Source(source)) if !source.is_fenced => {
-                source.order(now, ORDER, SourceOrder::Serve(*generation));
+            (&Serve { generation, held }, Source(source)) if !source.is_fenced => {
+                source.order(now, ORDER, SourceOrder::Serve { generation, held });
             }
             (Admit { full, .. }, Source(source)) => {
                 source.order(now, ORDER, SourceOrder::Admit { full: *full });
@@ -148,7 +148,7 @@ impl BlockRoles {
                 let foreign = ModuleDisks::look(&self.settings)?;
                 return Ok(foreign.map_or(Outcome::Done, Outcome::Foreign));
             }
-            VolumeRequest::Serve { generation } => self.become_source(*generation)?,
+            VolumeRequest::Serve { generation, held } => self.become_source(*generation, *held)?,
             VolumeRequest::Follow { generation, keep_aside, full, .. } => {
                 self.leave()?;
                 // Without the port this node could not take over, so it must not look ready to.
@@ -174,11 +174,13 @@ impl BlockRoles {
         Ok(Outcome::Done)
     }
 
-    fn become_source(&mut self, generation: Generation) -> Result<()> {
+    fn become_source(&mut self, generation: Generation, held: bool) -> Result<()> {
         if !matches!(self.role, BlockRole::Idle) {
             self.leave()?;
         }
-        let source = BlockSource::start(&self.settings, generation, &mut self.port, &self.waker)?;
+        let mut source =
+            BlockSource::start(&self.settings, generation, &mut self.port, &self.waker)?;
+        source.machine.hold_barriers(held);
         self.role = BlockRole::Source(Box::new(source));
         Ok(())
     }

@@ -199,7 +199,9 @@ fn an_image_from_a_backup_is_not_served_and_is_compared_whole() {
     source.initiator(1).write_through(SIZES[1] - BLOCK, &blocks_of(1, 1)).expect("a write");
     assert_equal(&source, &target);
     *target.disks()[1].state() = backup;
-    for order in [VolumeRequest::Prepare, VolumeRequest::Serve { generation: generation(2) }] {
+    for order in
+        [VolumeRequest::Prepare, VolumeRequest::Serve { generation: generation(2), held: false }]
+    {
         assert!(target.try_order(order).is_err_and(|text| text.contains("from a backup")));
     }
     source.serve(2);
@@ -264,7 +266,7 @@ fn a_forced_primary_quarantines_only_an_image_with_changes_that_it_never_had() {
 fn what_keeps_a_disk_from_being_served_is_named() {
     let [mut source, target] = pair(Received);
     let refuses = |node: &TestNode, words: &str| {
-        let said = node.try_order(VolumeRequest::Serve { generation: generation(2) });
+        let said = node.try_order(VolumeRequest::Serve { generation: generation(2), held: false });
         assert!(said.as_ref().is_err_and(|text| text.contains(words)), "{said:?}");
     };
     refuses(&target, "run `havre volume");
@@ -322,7 +324,7 @@ fn an_image_that_is_overwritten_in_use_is_noticed_and_not_served() {
     *target.disks()[1].state() = backup;
     target.hear("replaced while it was in use");
     assert!(target.try_order(VolumeRequest::Close { clean: true }).is_err());
-    let said = target.try_order(VolumeRequest::Serve { generation: generation(2) });
+    let said = target.try_order(VolumeRequest::Serve { generation: generation(2), held: false });
     assert!(said.is_err_and(|text| text.contains("from a backup")));
 }
 

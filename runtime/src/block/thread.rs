@@ -63,7 +63,7 @@ impl BlockVolume {
         let (volume, _) = Self::start(settings)?;
         let generation =
             Generation { number: 1, creator: NodeId(0), nonce: 0, origin: Origin::Forced };
-        volume.order_and_wait(VolumeRequest::Serve { generation })?;
+        volume.order_and_wait(VolumeRequest::Serve { generation, held: false })?;
         Ok((volume, DiskAccess::read(&notes)?.context("the disk's secret was removed")?))
     }
 

@@ -1,7 +1,9 @@
 //! The records of a node: one per module, and the number of the daemon's run.
 
 use std::{
+    collections::BTreeMap,
     path::Path,
+    sync::{Arc, Mutex, PoisonError},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -18,12 +20,20 @@ use super::{Store, StoreError};
 
 /// What the names of records of checks begin with.
 const CHECKS_PREFIX: &str = "checks-";
+const MODULE_PREFIX: &str = "module-";
+/// An empty record that only shows that records can be written.
+const TRIAL: &str = "trial";
 
 /// Durable records of a node's modules, in `STATE/records`.
 #[derive(Debug, Clone)]
 pub struct ModuleRecords {
     store: Store,
+    /// Each lock is held while a record of its module is written.
+    writes: Arc<Mutex<BTreeMap<ModuleId, Arc<Mutex<LastWrite>>>>>,
 }
+
+/// The name of the record whose last write has failed, if there is one.
+type LastWrite = Option<String>;
 
 impl ModuleRecords {
     /// Opens the records of a state directory.
@@ -31,7 +41,7 @@ impl ModuleRecords {
     /// # Errors
     /// The directory cannot be created.
     pub fn open(state_dir: &Path) -> Result<Self, StoreError> {
-        Ok(Self { store: Store::open(state_dir.join("records"))? })
+        Ok(Self { store: Store::open(state_dir.join("records"))?, writes: Arc::default() })
     }
 
     /// Makes a record durable.
@@ -39,15 +49,56 @@ impl ModuleRecords {
     /// # Errors
     /// The disk is full or failing.
     pub fn save(&self, record: &Record) -> Result<(), StoreError> {
-        let (name, json) = match record {
+        let (module, prefix, json) = match record {
             Record::Module { module, record } => {
-                (format!("module-{}", module.0), serde_json::to_vec_pretty(record))
+                (module, MODULE_PREFIX, serde_json::to_vec_pretty(record))
             }
             Record::Checks { module, record } => {
-                (format!("{CHECKS_PREFIX}{}", module.0), serde_json::to_vec_pretty(record))
+                (module, CHECKS_PREFIX, serde_json::to_vec_pretty(record))
             }
         };
-        self.store.write(&name, &json.expect("records are plain values"))
+        let name = format!("{prefix}{}", module.0);
+        self.alone(*module, |failed| {
+            let written = self.store.write(&name, &json.expect("records are plain values"));
+            *failed = written.is_err().then_some(name);
+            written
+        })
+    }
+
+    /// Finds out whether the records of a module can be written. After a write that has failed, or
+    /// without room in reserve, it writes a record again as it is.
+    ///
+    /// # Errors
+    /// Why they cannot.
+    pub fn prove(&self, module: ModuleId) -> Result<(), StoreError> {
+        let writes = self.writes_of(module);
+        // A write that is under way may be slow on a busy disk, which is no failure.
+        let has_failed = writes.try_lock().is_ok_and(|failed| failed.is_some());
+        if !has_failed && self.store.looks_writable() {
+            return Ok(());
+        }
+        self.alone(module, |failed| {
+            let own = format!("{MODULE_PREFIX}{}", module.0);
+            for name in failed.iter().filter(|name| **name != own).chain([&own]) {
+                match self.store.read(name) {
+                    Ok(Some(content)) => self.store.write(name, &content)?,
+                    // The next write creates or replaces it.
+                    Ok(None) | Err(StoreError::Damaged(_)) => self.store.write(TRIAL, &[])?,
+                    Err(error) => return Err(error),
+                }
+            }
+            *failed = None;
+            Ok(())
+        })
+    }
+
+    fn writes_of(&self, module: ModuleId) -> Arc<Mutex<LastWrite>> {
+        let mut writes = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(writes.entry(module).or_default())
+    }
+
+    fn alone<T>(&self, module: ModuleId, act: impl FnOnce(&mut LastWrite) -> T) -> T {
+        act(&mut self.writes_of(module).lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Reads every record, and says which were damaged.
@@ -71,7 +122,7 @@ impl ModuleRecords {
                 saved.checks.insert(ModuleId(module), record);
                 continue;
             }
-            let Some(module) = name.strip_prefix("module-").and_then(|n| n.parse().ok()) else {
+            let Some(module) = name.strip_prefix(MODULE_PREFIX).and_then(|n| n.parse().ok()) else {
                 continue;
             };
             let record = self.read(&name).unwrap_or_else(|error| {
@@ -91,10 +142,12 @@ impl ModuleRecords {
     /// The operating system refuses.
     pub fn forget(&self, module: ModuleId) -> Result<(), StoreError> {
         let suffix = format!("-{}", module.0);
-        for name in self.store.names()?.iter().filter(|name| name.ends_with(&suffix)) {
-            self.store.remove(name)?;
-        }
-        Ok(())
+        self.alone(module, |failed| {
+            *failed = None;
+            let names = self.store.names()?;
+            let mut own = names.iter().filter(|name| name.ends_with(&suffix));
+            own.try_for_each(|name| self.store.remove(name))
+        })
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> Result<T, StoreError> {

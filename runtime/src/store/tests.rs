@@ -177,3 +177,28 @@ fn records_are_written_although_others_take_every_inode_that_becomes_free() {
     new.expect("a new record is written");
     assert_eq!(rounds, [b"1", b"2", b"3"].map(|content| Some(content.to_vec())));
 }
+
+#[test]
+fn records_are_unproven_from_a_failed_write_until_one_can_be_written_again() {
+    use havre_core::{
+        effect::{ModuleRecord, Record},
+        ids::ModuleId,
+    };
+
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (records, module) = (ModuleRecords::open(dir.path()).expect("opens"), ModuleId(1));
+    let record = Record::Module { module, record: ModuleRecord::blank() };
+    records.save(&record).expect("writes");
+    let before = records.load().expect("reads");
+    havre_harness::need::that(cfg!(unix), "records that are replaced by a rename");
+    let obstacle = dir.path().join("records/module-1.new");
+    fs::create_dir(&obstacle).expect("creates");
+    records.save(&record).expect_err("the temporary file cannot be made");
+    records.prove(module).expect_err("that is still so");
+    records.prove(ModuleId(2)).expect("other modules are not affected");
+    fs::remove_dir(obstacle).expect("removes");
+    records.prove(module).expect("it works again");
+    assert_eq!(records.load().expect("reads"), before);
+    fs::remove_dir_all(dir.path().join("records")).expect("removes");
+    records.prove(module).expect_err("no write has to fail first");
+}

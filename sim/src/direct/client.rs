@@ -111,10 +111,13 @@ impl DirectEngine<'_> {
     fn is_reachable(&self, host: HostId, by_itself: bool) -> bool {
         let machine = &self.machines[host.index()];
         let client = self.net.is_open(0, HostId::C, host) && self.net.is_open(0, host, HostId::C);
-        machine.is_live()
-            && machine.os.app == ApplicationState::Runs
-            && matches!(machine.daemon, Daemon::Node(_) | Daemon::Hosted(_))
-            && (by_itself || (machine.os.address && client))
+        let writes = match machine.os.app {
+            ApplicationState::Runs => by_itself || (machine.os.address && client),
+            // An application commits while it recovers, before its start script has ended.
+            ApplicationState::Starting => by_itself,
+            _ => false,
+        };
+        writes && machine.is_live() && matches!(machine.daemon, Daemon::Node(_) | Daemon::Hosted(_))
     }
 
     fn transact(&mut self, host: HostId, draws: Chance) {

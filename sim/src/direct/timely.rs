@@ -7,11 +7,7 @@ use havre_core::{config::module::DISK_TIMEOUT, storage::StorageLimits};
 
 use super::DirectEngine;
 use crate::{
-    disk::{DiskArea, DiskFaults},
-    expect::Property,
-    net::HostId,
-    oracle::ObservedCluster,
-    plan::RunPlan,
+    disk::DiskFaults, expect::Property, net::HostId, oracle::ObservedCluster, plan::RunPlan,
     time::SimTime,
 };
 
@@ -69,9 +65,8 @@ impl DirectEngine<'_> {
         if let Some(host) = HostId::DATA.into_iter().find(|host| faults(*host).is_broken()) {
             return Some(format!("the disk of {host} is broken"));
         }
-        let is_full = |host: &HostId| faults(*host).full && faults(*host).area != DiskArea::State;
-        if let Some(host) = HostId::DATA.into_iter().find(is_full) {
-            return Some(format!("the data disk of {host} is full"));
+        if let Some(host) = HostId::DATA.into_iter().find(|host| faults(*host).full) {
+            return Some(format!("a disk of {host} is full"));
         }
         // A slow or full disk and a slow network delay commits without being faults.
         let setup = &self.plan.setup;

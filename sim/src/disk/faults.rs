@@ -176,7 +176,9 @@ impl DiskFaults {
             }
             DiskOp::Probe(area) => {
                 let rate = self.write_error_ppm.max(self.flush_error_ppm);
-                (rate, *area == DiskArea::Data && rate == 0)
+                // `state full` stands for a state directory that takes no record, whatever the
+                // cause. A server gets through an ordinary full disk with the room that it keeps.
+                (rate, (*area == DiskArea::Data || self.area == DiskArea::State) && rate == 0)
             }
             DiskOp::Rename(..) | DiskOp::RemoveFile(_) => (0, false),
         };

@@ -20,7 +20,7 @@ use crate::{
     net::HostId,
     plan::{
         ClusterSetup, DiskStep, PlanAction, PlanStep, Policy, PreferredHost, RunPlan, ScriptFault,
-        ScriptKind, Selector, When,
+        ScriptKind, Selector, Trigger, When,
     },
     scenario::{ends_of, pair_steps},
     time::SimTime,
@@ -54,6 +54,9 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     }
     let setup = setup(&mut draw);
     let mut steps = pair_steps();
+    if seed.is_multiple_of(8) {
+        strike_the_start(&setup, &mut draw, &mut steps);
+    }
     for _ in 0..draw.between(1, 3) {
         round(&setup, &mut draw, &mut steps);
     }
@@ -96,6 +99,9 @@ fn disk_faults(sickness: Sickness, draw: &mut DrawSequence) -> DiskStep {
     let area = draw.pick(&[DiskArea::Data, DiskArea::State, DiskArea::Whole]);
     let healthy = DiskFaults { area, ..DiskFaults::default() };
     DiskStep::Faults(match sickness {
+        Sickness::Fails if area == DiskArea::State && draw.one_in(2) => {
+            DiskFaults { full: true, ..healthy }
+        }
         Sickness::Fails => healthy.failing(),
         Sickness::CannotServe => DiskFaults { cannot_serve: true, ..healthy },
         // The shortest sync then takes 40 s.
@@ -156,6 +162,29 @@ fn round(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep
             bound = setup.timeout * 2 + ROLE_CHANGE;
         }
     }
+    serve_and_heal(setup, bound, draw, steps);
+}
+
+/// A disk of the new primary breaks during a switchover, before the application has committed.
+fn strike_the_start(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
+    let (who, order) = (Selector::Host(HostId::A), ModuleOrder::Swap);
+    steps.push(after(REST, PlanAction::Order { who, order }));
+    let sickness = draw.pick(&[Sickness::Fails, Sickness::Hangs]);
+    let (who, fault) = (Selector::Host(HostId::B), disk_faults(sickness, draw));
+    let when = When::Event { trigger: Trigger::AddressSet, nth: 1, delay: Duration::ZERO };
+    steps.push(PlanStep { when, action: PlanAction::Disk { who, fault, span: None }, line: None });
+    let limits = StorageLimits::new(setup.timeout, DISK_TIMEOUT);
+    let noticed = if sickness == Sickness::Hangs { limits.limit } else { Duration::ZERO };
+    serve_and_heal(setup, limits.period + noticed + setup.timeout + ROLE_CHANGE, draw, steps);
+}
+
+/// Expects the application to serve within `bound`, then ends the fault.
+fn serve_and_heal(
+    setup: &ClusterSetup,
+    bound: Duration,
+    draw: &mut DrawSequence,
+    steps: &mut Vec<PlanStep>,
+) {
     let serves = expect(vec![Condition::PrimaryServes], Duration::ZERO, Property::HealthyServes);
     steps.push(after(bound + ACK_WINDOW, serves));
     steps.push(after(draw.millis(0, 10_000), PlanAction::Calm));

@@ -100,7 +100,7 @@ impl SimVolume {
         }
         let foreign = self.standing().is_foreign();
         match request {
-            VolumeRequest::Serve { generation }
+            VolumeRequest::Serve { generation, .. }
                 if foreign && generation.origin != Origin::Forced =>
             {
                 self.finish(Outcome::Failed("it holds another copy".into()), out);

@@ -1,8 +1,8 @@
 //! The way to ALONE: asks for the right to run, and starts the application once it is held.
 
 use super::{
-    Mirror, MirrorAction, MirrorMode, RoleSearch, SecondaryProgress, edition::RESTORED,
-    handback::PromotionStage, health::AwaitedProof,
+    Mirror, MirrorAction, MirrorMode, RoleSearch, edition::RESTORED, handback::PromotionStage,
+    health::AwaitedProof,
 };
 use crate::{
     event::{Actor, EventKind, ModuleAction},
@@ -82,6 +82,7 @@ impl Mirror {
         }
         (self.application, self.failback, self.last_failed_start) = (true, None, None);
         let handed = from == State::Second && self.beat().is_some_and(|beat| !beat.serving);
+        let generation = (generation, self.plan_generation(generation, &before));
         let sequence = procedure::promote(self.settings.shape, from, before, generation, handed);
         self.begin(now, sequence, out);
     }
@@ -223,7 +224,8 @@ impl Mirror {
             self.promotion = PromotionStage::None;
         }
         let reason = self.runner.reason.clone();
-        self.transition(now, MirrorMode::Primary { link: SecondaryProgress::Absent }, reason, out);
+        let link = self.need_generation(now);
+        self.transition(now, MirrorMode::Primary { link }, reason, out);
         self.secondary_heard(now, out);
     }
 }

@@ -91,13 +91,13 @@ impl Mirror {
         let link = match self.mode {
             _ if *then == StopGoal::Shutdown => return false,
             MirrorMode::Returning { .. } if detected => return true,
-            MirrorMode::Promoting { .. } if start_failed => SecondaryProgress::Absent,
+            MirrorMode::Promoting { .. } if start_failed => None,
             MirrorMode::Primary { link } | MirrorMode::Restarting { link }
                 if link != SecondaryProgress::InSync
                     && (self.promotion == PromotionStage::StopOrdered
                         || detected && *then == StopGoal::Stop) =>
             {
-                link
+                Some(link)
             }
             _ => return false,
         };
@@ -108,6 +108,7 @@ impl Mirror {
             return false;
         }
         self.failback = Some(failback);
+        let link = link.unwrap_or_else(|| self.need_generation(now));
         self.begin_returning(now, link, out);
         self.begin(now, procedure::vacate(), out);
         true

@@ -133,10 +133,9 @@ impl Mirror {
                 matches!(self.mode, MirrorMode::Acquiring { .. } | MirrorMode::Resuming { .. }),
                 QuorumInput::Acquire { generation, forced },
             ),
-            Some(AwaitedProof::Solo(generation)) => (
-                self.link() == Some(SecondaryProgress::Orphaned),
-                QuorumInput::CommitSolo(generation),
-            ),
+            Some(AwaitedProof::Solo(generation)) => {
+                (self.awaits_generation(), QuorumInput::CommitSolo(generation))
+            }
         };
         let proven = self.storage.is_proven() || mutant::active(Mutant::OutdatesWithoutProof);
         if stands && proven {
@@ -152,6 +151,13 @@ impl Mirror {
         let lost = self.has_lost_storage();
         let data_failed = self.storage.health_of(StorageTarget::DataDisk) == StorageHealth::Failed;
         match self.mode {
+            MirrorMode::Stopping { .. } if lost && self.serving() && !self.leaving_is_forced => {
+                let goal = self.stop_goal.clone().unwrap_or(StopGoal::Wait(reason));
+                self.fence_to(now, goal, out);
+            }
+            _ if lost && self.peer_can_take_back() => {
+                self.fence_to(now, StopGoal::Wait(reason), out);
+            }
             MirrorMode::Primary { .. } | MirrorMode::Restarting { .. }
                 if lost && self.has_successor() =>
             {
@@ -178,10 +184,6 @@ impl Mirror {
             }
             MirrorMode::Secondary { data: FollowingProgress::Ready } if self.disk_is_sick() => {
                 self.detach(now, &reason.to_string(), out);
-            }
-            MirrorMode::Stopping { .. } if lost && self.serving() && !self.leaving_is_forced => {
-                let goal = self.stop_goal.clone().unwrap_or(StopGoal::Wait(reason));
-                self.fence_to(now, goal, out);
             }
             _ => {}
         }
@@ -308,7 +310,7 @@ impl Mirror {
         if self.mode == MirrorMode::Stopped {
             return None;
         }
-        if self.link() == Some(SecondaryProgress::Orphaned)
+        if self.awaits_generation()
             && self.settings.shape.replicated
             && now.since(self.orphaned_at) >= self.settings.storage.stall
             && self.storage.impediment_of(StorageTarget::StateDisk).is_some()

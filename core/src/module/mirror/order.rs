@@ -251,6 +251,10 @@ impl Mirror {
                 let hands_over = clean && self.settings.shape.replicated;
                 hands_over.then_some(StoppingSecondary { link, ends: None })
             }
+            // The stop scripts may need barriers.
+            MirrorMode::Promoting { .. } if self.deferred.is_some() => {
+                Some(StoppingSecondary { link: self.need_generation(now), ends: None })
+            }
             MirrorMode::Stopping { parting, .. } => {
                 parting.map(|parting| StoppingSecondary { ends: None, ..parting })
             }

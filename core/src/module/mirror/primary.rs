@@ -251,7 +251,7 @@ impl Mirror {
         generation: Generation,
         out: &mut Out<MirrorAction>,
     ) {
-        if self.link() == Some(SecondaryProgress::Orphaned) {
+        if self.awaits_generation() {
             self.persist(
                 vec![RecordChange::Advance(generation)],
                 MirrorRecordPurpose::Solo(generation),
@@ -270,15 +270,23 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         self.notify(EventKind::GenerationBegun(generation), out);
-        if self.link() != Some(SecondaryProgress::Orphaned) {
+        if !self.awaits_generation() {
             return;
         }
-        self.admission.again_at = now + FOLLOW_PERIOD;
+        let deferred = self.deferred.is_some();
+        if !deferred {
+            self.admission.again_at = now + FOLLOW_PERIOD;
+        }
         if self.settings.shape.replicated {
             let op = self.volume(VolumeRequest::Solo { generation }, out);
             self.admission.solo_op = Some(op);
         }
-        self.set_link(now, SecondaryProgress::Absent, StateReason::GoesOnAlone, out);
+        if self.link().is_some() {
+            let reason =
+                if deferred { self.runner.reason.clone() } else { StateReason::GoesOnAlone };
+            self.set_link(now, SecondaryProgress::Absent, reason, out);
+        }
+        self.deferred = None;
     }
 
     /// Hands the role to the secondary, which is in sync.

@@ -352,7 +352,7 @@ impl Mirror {
     }
 
     fn begun(&self) -> Option<Generation> {
-        if matches!(self.mode, MirrorMode::Promoting { .. }) {
+        if matches!(self.mode, MirrorMode::Promoting { .. }) && self.deferred.is_none() {
             self.runner.keeper.durable().lineage.current
         } else {
             None

@@ -46,6 +46,7 @@ impl Mirror {
                 self.lose_secondary(now, reason.as_str().into(), out);
                 self.detach(now, &reason, out);
             }
+            VolumeNews::BarrierHeld => drop(self.need_generation(now)),
             VolumeNews::Failed { error } => self.volume_failed(now, &error, out),
             VolumeNews::KeptAside(kept) => self.data_kept(kept, out),
             VolumeNews::Trouble { reason } => {

@@ -45,6 +45,9 @@ impl Mirror {
             MirrorMode::Promoting { .. } | MirrorMode::Returning { .. } => {
                 (State::Alone, Phase::Transient)
             }
+            MirrorMode::Primary { .. } if self.deferred.is_some() => {
+                (State::Alone, Phase::Transient)
+            }
             MirrorMode::Primary { link } => (link.role(), Phase::Ready),
             MirrorMode::Restarting { link } => (link.role(), Phase::Transient),
             MirrorMode::Secondary { data: FollowingProgress::Ready } => {
@@ -103,7 +106,7 @@ impl Mirror {
     /// Whether a secondary may come. It gives its copy up for the resync, so it is not invited by a
     /// primary whose disks are in doubt.
     fn is_open(&self) -> bool {
-        let sound = self.is_healthy() && self.proof.is_none();
+        let sound = self.is_healthy() && self.proof.is_none() && self.deferred.is_none();
         self.mode.source_link().is_some_and(|link| sound || link == SecondaryProgress::InSync)
     }
 
@@ -127,7 +130,7 @@ impl Mirror {
                 && crate::generation::compare(lineage, &b.lineage)
                     == crate::generation::Relation::RemoteNewer
         });
-        let whole = lineage.copy == CopyState::Consistent;
+        let whole = lineage.copy == CopyState::Consistent || self.deferred.is_some();
         !self.settings.shape.replicated || whole && !newer_elsewhere
     }
 

@@ -1,7 +1,9 @@
 //! Closes a source: open requests complete, then the target makes everything durable if a clean end
 //! is ordered, then the local disk does.
 
-use super::{ReplicationSource, RequestVerdict, SourceAction, SourceHealth, SourceState};
+use super::{
+    GenerationRecord, ReplicationSource, RequestVerdict, SourceAction, SourceHealth, SourceState,
+};
 use crate::{effect::Outcome, ids::OpId, machine::Out, time::Instant};
 
 #[derive(Debug, Clone, Copy)]
@@ -53,7 +55,8 @@ impl ReplicationSource {
         let enlisted = matches!(self.mode, SourceState::Enlisted);
         if closing.step == ClosingStep::Draining {
             self.fail_held(RequestVerdict::Fenced, out);
-            if matches!(&self.mode, SourceState::Orphaned) || self.is_stalled() || self.parted {
+            let awaits_solo = self.parted || self.record == GenerationRecord::Awaited;
+            if matches!(&self.mode, SourceState::Orphaned) || self.is_stalled() || awaits_solo {
                 self.fence(SourceHealth::Fenced, out);
             } else if !enlisted {
                 self.drop_stream(out);

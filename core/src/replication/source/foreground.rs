@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ApplyOutcome, OpenRequest, ReplicationSource, RequestStage, RequestTicket, RequestVerdict,
-    SourceAction, SourceHealth, SourceRequest, SourceRequestKind, SourceState, TICKETS_MAX,
+    ApplyOutcome, GenerationRecord, OpenRequest, ReplicationSource, RequestStage, RequestTicket,
+    RequestVerdict, SourceAction, SourceHealth, SourceRequest, SourceRequestKind, SourceState,
+    TICKETS_MAX,
 };
 use crate::{
     config::module::{BarrierAcknowledgement, WriteMode},
+    effect::VolumeNews,
     ids::Seq,
     machine::Out,
     mutant::{Mutant, active},
@@ -64,7 +66,7 @@ impl ReplicationSource {
 
     fn barriers_wait(&self) -> bool {
         match &self.mode {
-            SourceState::Solo => self.parted,
+            SourceState::Solo => self.parted || self.record != GenerationRecord::Durable,
             SourceState::Enlisted => true,
             SourceState::Resyncing(resync) => resync.stalled,
             SourceState::Orphaned => !active(Mutant::CompleteBarrierWhileOrphaned),
@@ -212,9 +214,12 @@ impl ReplicationSource {
             self.pump(now, out);
         } else if synced {
             self.wait_for_barrier(ticket, seq.unwrap_or(self.window.last()), out);
-        } else if let (Some(seq), WriteMode::Through) = (seq, self.config.mode) {
+        } else if self.config.mode == WriteMode::Through
+            && (seq.is_some() || self.record != GenerationRecord::Durable)
+        {
             self.slot(ticket).stage = RequestStage::Waiting { flushed: true, peer: false };
-            self.awaiting_receipt.push_back((seq, ticket));
+            self.awaiting_receipt.push_back((self.window.last(), ticket));
+            self.ask_for_generation(out);
         } else {
             self.complete(ticket, RequestVerdict::AsApplied, out);
         }
@@ -250,8 +255,16 @@ impl ReplicationSource {
                 BarrierAcknowledgement::Received => self.awaiting_receipt.push_back((upto, ticket)),
                 BarrierAcknowledgement::Durable => self.awaiting_durable.push_back((upto, ticket)),
             }
+            self.ask_for_generation(out);
         }
         out.push(SourceAction::Flush { ticket });
+    }
+
+    fn ask_for_generation(&mut self, out: &mut Out<SourceAction>) {
+        if self.record == GenerationRecord::Deferred {
+            self.record = GenerationRecord::Awaited;
+            out.push(SourceAction::News(VolumeNews::BarrierHeld));
+        }
     }
 
     pub(super) fn flushed(&mut self, ticket: RequestTicket, ok: bool, out: &mut Out<SourceAction>) {

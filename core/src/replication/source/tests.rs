@@ -328,8 +328,26 @@ fn a_fenced_source_completes_nothing_until_it_serves_again() {
     let fenced = |ticket| SourceAction::Complete { ticket, verdict: RequestVerdict::Fenced };
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [fenced(T)]);
     assert_eq!(bench.submit(U, SourceRequestKind::Barrier, 0), [fenced(U)]);
-    bench.order(SourceOrder::Serve(NEXT));
+    bench.order(SourceOrder::Serve { generation: NEXT, held: false });
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), [SourceAction::Apply { ticket: U }]);
+}
+
+#[test]
+fn a_source_that_holds_barriers_acknowledges_nothing_before_its_generation_is_on_record() {
+    let held = SourceAction::News(VolumeNews::BarrierHeld);
+    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.source.hold_barriers(true);
+    bench.submit(T, SourceRequestKind::Change, 1);
+    assert_eq!(bench.applied(T, ApplyOutcome::Changed), [done(T)]);
+    assert!(bench.submit(T, SourceRequestKind::Barrier, 0).contains(&held));
+    assert_eq!(bench.flushed(T), []);
+    assert!(bench.order(SourceOrder::Solo(GENERATION)).contains(&done(T)));
+
+    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Through);
+    bench.source.hold_barriers(true);
+    bench.submit(T, SourceRequestKind::Change, 1);
+    assert_eq!(bench.applied(T, ApplyOutcome::Changed), [held]);
+    assert!(bench.order(SourceOrder::Solo(GENERATION)).contains(&done(T)));
 }
 
 #[test]
@@ -340,7 +358,7 @@ fn a_failed_flush_is_never_believed_again() {
     let failed = SourceAction::Complete { ticket: T, verdict: RequestVerdict::LocalFailure };
     assert!(matches!(&actions[0], SourceAction::News(VolumeNews::Failed { .. })));
     assert_eq!(actions.last(), Some(&failed));
-    let answer = bench.order(SourceOrder::Serve(NEXT));
+    let answer = bench.order(SourceOrder::Serve { generation: NEXT, held: false });
     assert!(matches!(&answer[..], [SourceAction::Finished { outcome: Outcome::Failed(_), .. }]));
     assert_eq!(bench.submit(T, SourceRequestKind::Barrier, 0), [failed]);
 }

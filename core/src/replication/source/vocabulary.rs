@@ -71,7 +71,11 @@ pub enum RequestVerdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceOrder {
     /// Changes are made under this generation; takes a fence away.
-    Serve(Generation),
+    Serve {
+        generation: Generation,
+        /// Nothing is acknowledged before `Solo`.
+        held: bool,
+    },
     /// The target may connect; `full`: copy everything.
     Admit {
         /// Copy everything, whatever is marked.

@@ -63,7 +63,7 @@ fn what_the_other_node_changed_in_the_same_region_is_mended_too() {
     let mut pair = parted();
     change(&pair.source, 5 * MIB);
     // As a primary that has failed, with a write that never arrived.
-    pair.target.ask_ok(VolumeRequest::Serve { generation: generation(9) });
+    pair.target.ask_ok(VolumeRequest::Serve { generation: generation(9), held: false });
     change(&pair.target, 7 * MIB);
     pair.target.ask_ok(VolumeRequest::Close { clean: false });
     assert_eq!(come_back(pair, false), 2 * (64 << 10));

@@ -150,7 +150,7 @@ fn a_directory_that_lost_its_data_is_served_by_order_only_and_copied_whole() {
     let looked = pair.source.ask(VolumeRequest::Prepare);
     assert!(matches!(&looked, Outcome::Foreign(text) if text.contains("--force")), "{looked:?}");
     let generation = generation(9);
-    let served = pair.source.ask(VolumeRequest::Serve { generation });
+    let served = pair.source.ask(VolumeRequest::Serve { generation, held: false });
     assert!(matches!(served, Outcome::Failed(_)), "{served:?}");
     // The other node serves, and this one is its copy from then on.
     std::mem::swap(&mut pair.source, &mut pair.target);
@@ -170,7 +170,7 @@ fn every_directory_that_lost_its_data_is_named() {
     let dirs = [node.dir.clone(), second.path().to_owned()];
     node.settings.rfs.directories.push(ReplicatedConfig { dir: dirs[1].clone(), ..first });
     node.boot();
-    node.ask_ok(VolumeRequest::Serve { generation: generation(1) });
+    node.ask_ok(VolumeRequest::Serve { generation: generation(1), held: false });
     node.ask_ok(VolumeRequest::Close { clean: true });
     for dir in &dirs {
         fs::remove_dir_all(dir.join(".havre")).expect("a label was there");

@@ -130,7 +130,11 @@ impl VolumeThread {
         }
     }
 
-    pub(super) fn become_source(&mut self, generation: Generation) -> Result<(), String> {
+    pub(super) fn become_source(
+        &mut self,
+        generation: Generation,
+        held: bool,
+    ) -> Result<(), String> {
         self.probed.changing();
         let mut table = self.take_table()?;
         let bare = self.bare();
@@ -151,7 +155,10 @@ impl VolumeThread {
         }
         duty::before_serving(&self.settings, &mut table);
         let made = SourceDataPath::start(&self.settings, table, generation, &self.waker);
-        self.set_role(made.map(|source| DataPathRole::Source(Box::new(source))))
+        self.set_role(made.map(|mut source| {
+            source.machine.hold_barriers(held);
+            DataPathRole::Source(Box::new(source))
+        }))
     }
 
     pub(super) fn become_target(

@@ -28,7 +28,7 @@ use crate::{disk::WindowsVolume, image};
 
 const FIRST: Generation =
     Generation { number: 1, creator: NodeId(0), nonce: 0, origin: Origin::Forced };
-const SERVE: VolumeRequest = VolumeRequest::Serve { generation: FIRST };
+const SERVE: VolumeRequest = VolumeRequest::Serve { generation: FIRST, held: false };
 const CLOSE: VolumeRequest = VolumeRequest::Close { clean: true };
 
 struct TestDaemon {

@@ -87,7 +87,7 @@ impl TestNode {
 
     #[track_caller]
     pub(super) fn serve(&self, number: u32) {
-        self.order(VolumeRequest::Serve { generation: generation(number) });
+        self.order(VolumeRequest::Serve { generation: generation(number), held: false });
         self.order(VolumeRequest::Admit { peer: NodeId(1), full: false });
     }
 

@@ -273,7 +273,7 @@ impl VolumePair {
             self.primary = Some(next);
             self.failovers += 1;
             self.nodes[next].generation = Some(self.generation);
-            self.order(next, VolumeRequest::Serve { generation: self.generation });
+            self.order(next, VolumeRequest::Serve { generation: self.generation, held: false });
             self.completed(next);
             let full = self.admitted_full;
             self.order(next, VolumeRequest::Admit { peer: NodeId(1 - next as u16), full });
