@@ -25,7 +25,7 @@ pub(super) enum DeferredGeneration {
 }
 
 impl Mirror {
-    /// Decides when the generation of a promotion begins. `before` is what must be recorded with it.
+    /// Decides when the generation of a promotion begins. `before` must be recorded with it.
     pub(super) fn plan_generation(
         &mut self,
         generation: Generation,
@@ -34,6 +34,7 @@ impl Mirror {
         let defers = self.settings.shape.replicated
             && generation.origin != Origin::Forced
             && before.iter().all(|change| matches!(change, RecordChange::Epoch(_)))
+            && self.runner.keeper.durable().lineage.copy.is_whole()
             && self.peer_has_equal_copy()
             && !mutant::active(Mutant::GenerationBegunEarly);
         self.deferred = defers.then_some(DeferredGeneration::Unneeded(generation));

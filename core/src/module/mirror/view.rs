@@ -130,7 +130,7 @@ impl Mirror {
                 && crate::generation::compare(lineage, &b.lineage)
                     == crate::generation::Relation::RemoteNewer
         });
-        let whole = lineage.copy == CopyState::Consistent || self.deferred.is_some();
+        let whole = lineage.copy == CopyState::Consistent;
         !self.settings.shape.replicated || whole && !newer_elsewhere
     }
 
