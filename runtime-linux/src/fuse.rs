@@ -59,6 +59,7 @@ use havre_core::{
     config::module::{DirectWrites, WriteMode},
     replication::record::{FileId, FileTime, Location},
 };
+use havre_replication::files::exclusions::ExcludedEntries;
 use rustix::{fs::Statx, io::Errno};
 
 use self::{
@@ -84,7 +85,7 @@ pub use self::{
     kept_back::CacheCollector,
     options::MountOptions,
 };
-use crate::volume::place::{ExcludedEntries, unnamed};
+use crate::volume::unnamed;
 
 /// Requests that one [`FuseSession::turn`] handles at most.
 const TURN_REQUESTS_MAX: u32 = 64;

@@ -3,23 +3,19 @@
 //! One thread per module owns the FUSE sessions, the stream to the peer's data path and the disk
 //! ring. It carries out [`VolumeRequest`](havre_core::effect::VolumeRequest)s and reports
 //! [`VolumeNews`](havre_core::effect::VolumeNews). What it must mark, ship and wait for is decided
-//! by the machines of `havre_core::replication`; the files here only carry it out.
+//! by the machines of `havre_core::replication`, and what happens to files by `havre_replication`.
 
-pub mod apply;
-mod cover;
 mod elsewhere;
+pub mod fs;
 pub mod helper;
-mod identity;
 mod label;
 pub mod marklog;
-pub mod marks;
 mod mounting;
 pub mod opening;
-pub mod place;
 mod probe;
+mod quarantined;
 mod readonly;
 mod restrict;
-pub mod resync;
 mod settings;
 mod source;
 mod strangers;
@@ -29,8 +25,8 @@ mod testkit;
 #[cfg(test)]
 mod tests;
 mod thread;
-pub mod tree;
 mod trust;
+pub mod unnamed;
 mod unseen;
 pub mod uring;
 mod usable;

@@ -3,7 +3,7 @@
 //! All mounts of a process share its limit of open files. A quarter is for files that may be
 //! closed, one for files with bytes that no barrier has covered, and one for files without a name;
 //! the rest is for connections and scripts. Further files without a name get a hidden name instead
-//! of a descriptor: [`unnamed`](crate::volume::place::unnamed).
+//! of a descriptor: [`unnamed`](crate::volume::unnamed).
 
 use std::{
     collections::VecDeque,

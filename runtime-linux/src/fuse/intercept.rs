@@ -21,6 +21,8 @@
 use std::{ops::Range, os::fd::OwnedFd, sync::Arc};
 
 use havre_core::replication::record::{FileId, Location, ReplicatedChange};
+use havre_replication::files::operation::{ApplicationFiles, FileOperation};
+pub use havre_replication::files::operation::{FileReference, UnlinkedFile};
 use rustix::io::Errno;
 
 use super::{ServedFiles, action::FileAction, perform::ActionOutcome};
@@ -32,27 +34,6 @@ pub trait Interceptor {
 
     /// The kernel has forgotten the file: no change will name `id` again.
     fn closed(&mut self, id: FileId);
-}
-
-/// The file whose bytes or attributes an operation changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileReference {
-    /// Names the file in changes.
-    pub id: FileId,
-    pub inode: u64,
-    /// Where it is; `None` if it has no name, or none that is known.
-    pub location: Option<Location>,
-}
-
-/// A regular file that loses a name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnlinkedFile {
-    /// Its length in bytes.
-    pub size: u64,
-    /// Whether it keeps other names.
-    pub stays: bool,
-    /// Another name of it, if one is known.
-    pub other: Option<Location>,
 }
 
 /// One request that changes something, not yet carried out.
@@ -86,7 +67,29 @@ pub enum DirectCall {
     SyncAll(Arc<OwnedFd>),
 }
 
+impl ApplicationFiles for ServedFiles {
+    fn location(&self, id: FileId) -> Option<Location> {
+        self.location(id)
+    }
+
+    fn links(&mut self, id: FileId) -> u32 {
+        self.names_of(id)
+    }
+}
+
 impl Operation {
+    /// What the data path needs to know of an operation in directory number `root`.
+    pub fn in_directory(&self, root: u8) -> FileOperation<'_> {
+        FileOperation {
+            root,
+            changes: &self.changes,
+            file: self.file.as_ref(),
+            range: self.range.as_ref(),
+            last_name_of: self.last_name_of,
+            unlinked: self.unnamed.as_ref(),
+        }
+    }
+
     /// The changes, in order, as far as they are known before the operation is applied: enough to
     /// mark what may differ from the peer.
     pub fn changes(&self) -> &[ReplicatedChange] {
@@ -112,11 +115,6 @@ impl Operation {
     /// use it: bind its id on the connection before the change is sent.
     pub const fn last_name_of(&self) -> Option<FileId> {
         self.last_name_of
-    }
-
-    /// The file whose name is taken away: removed, or given to another by a rename.
-    pub const fn unnamed(&self) -> Option<&UnlinkedFile> {
-        self.unnamed.as_ref()
     }
 
     /// Whether an application waits here until everything before it is durable.

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     pieces::write_at,
-    volume::apply::{attributes::timestamps, device},
+    volume::fs::{device, timestamps},
 };
 
 const SET_ID_BITS: u32 = 0o6000;

@@ -22,6 +22,7 @@ use std::{
 };
 
 use havre_core::replication::record::{FileId, Location, PATH_BYTES_MAX};
+use havre_replication::files::exclusions::ExcludedEntries;
 use rustix::{
     fs::{AtFlags, Statx, StatxFlags},
     io::Errno,
@@ -36,7 +37,7 @@ use super::{
         DescriptorFate, DescriptorQueue, QueuePlace, open_entry, stat_entry, stat_handle,
     },
 };
-use crate::volume::place::{ExcludedEntries, unnamed};
+use crate::volume::unnamed;
 
 /// Bits of a mode that tell the kind of a file.
 pub(super) const KIND_MASK: u32 = 0o170_000;

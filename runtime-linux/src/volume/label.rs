@@ -23,14 +23,15 @@ use havre_core::{
     replication::label::{self, CopyIdentity, FoundLabel},
     rng::Rng,
 };
+use havre_replication::files::exclusions::HOUSEKEEPING;
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
 };
 
 use super::{
+    fs::{DIRECTORY, open_root},
     helper::HelperThread,
-    place::{DIRECTORY, HOUSEKEEPING, open_root},
     settings::VolumeSettings,
     unseen::KnownCopyState,
 };

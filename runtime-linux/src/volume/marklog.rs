@@ -23,6 +23,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use havre_replication::files::dirty_set::{AppendError, DirtySet, IntentLog};
 use rustix::fs::{IFlags, OFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 
 #[cfg(test)]
@@ -43,17 +44,6 @@ pub const CAPACITY_DEFAULT: u64 = 8 << 20;
 
 const HEADER_MAGIC: u64 = u64::from_le_bytes(*b"HVMARKS1");
 const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"HVMF");
-
-/// Why records could not be appended. What was durable before stays durable.
-#[derive(Debug, thiserror::Error)]
-pub enum AppendError {
-    /// The active file has no room: write a snapshot with [`MarkLog::replace`].
-    #[error("the intent log is full")]
-    Full,
-    /// The operating system refused; whether the records are durable is unknown.
-    #[error("intent log: {0}")]
-    Io(#[from] io::Error),
-}
 
 /// What was found when the log was opened.
 #[derive(Debug)]
@@ -77,6 +67,22 @@ pub struct MarkLog {
     next_block: usize,
     capacity_blocks: usize,
     buffer: AlignedBuffer,
+}
+
+impl IntentLog for MarkLog {
+    fn append(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError> {
+        self.append(records)
+    }
+
+    fn replace(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError> {
+        self.replace(records)
+    }
+}
+
+/// Reads the dirty set from the log `name` in the state directory.
+pub fn open_dirty_set(state: &Path, name: &str) -> io::Result<DirtySet> {
+    let LoadedMarkLog { log, records, rotten } = MarkLog::open(state, name, CAPACITY_DEFAULT)?;
+    DirtySet::recovered(Box::new(log), &records, rotten)
 }
 
 impl MarkLog {

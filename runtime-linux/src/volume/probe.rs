@@ -4,12 +4,13 @@
 use std::{
     fs::File,
     io,
-    os::fd::{BorrowedFd, OwnedFd},
+    os::fd::OwnedFd,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use havre_core::effect::Outcome;
+use havre_replication::{files::exclusions::HOUSEKEEPING, fs::FileHandle};
 use havre_runtime::{
     storage::{DiskProbe, PROBE_FILE, worst_of},
     volume::room::usable_bytes,
@@ -17,7 +18,7 @@ use havre_runtime::{
 use rustix::fs::{Mode, OFlags};
 
 use super::{
-    place::{DIRECTORY, HOUSEKEEPING, open_root},
+    fs::{DIRECTORY, open_root},
     settings::VolumeSettings,
 };
 
@@ -73,8 +74,8 @@ impl ProbedDirectories {
     }
 
     /// A role has begun, which reaches the directories through these descriptors.
-    pub(super) fn beneath<'a>(&self, roots: impl Iterator<Item = BorrowedFd<'a>>) {
-        let roots = roots.map(|root| root.try_clone_to_owned().ok().map(Arc::new));
+    pub(super) fn beneath<'a>(&self, roots: impl Iterator<Item = &'a dyn FileHandle>) {
+        let roots = roots.map(|root| Some(Arc::clone(super::fs::descriptor(root))));
         *self.access() = ProbeAccess::Beneath(roots.collect());
     }
 

@@ -99,7 +99,7 @@ mod tests {
         ));
         let ready = || directory.join("ready").exists();
         crate::volume::testkit::until("a shell with mounts of its own", ready);
-        let beneath = super::super::place::open_root(&directory).expect("open");
+        let beneath = super::super::fs::open_root(&directory).expect("open");
         cover(&directory).expect("covered");
         let seen = mounts(&process).expect("its mounts");
         assert!(seen.iter().any(|mount| mount.point == directory && mount.read_only));

@@ -3,12 +3,10 @@
 use std::{io, net::SocketAddr, os::unix::ffi::OsStrExt as _, path::PathBuf};
 
 use havre_core::{config::module::RfsConfig, ids::ModuleId};
+use havre_replication::files::dirty_set::{DirtySet, ReplicationScope};
 use havre_runtime::volume::{link::PeerLink, stream::ConnectionSecurity};
 
-use super::{
-    marks::{MarkTable, ReplicationScope},
-    trust::SyncTrust,
-};
+use super::trust::SyncTrust;
 
 /// Settings of one module's data path on one node.
 #[derive(Debug, Clone)]
@@ -41,8 +39,8 @@ impl VolumeSettings {
     }
 
     /// Opens the marks of the module's copy on this node.
-    pub(super) fn open_marks(&self) -> io::Result<MarkTable> {
-        MarkTable::open(&self.state_dir, &format!("{}.intent", self.module))
+    pub(super) fn open_marks(&self) -> io::Result<DirtySet> {
+        crate::volume::marklog::open_dirty_set(&self.state_dir, &format!("{}.intent", self.module))
     }
 
     /// Digest of what is replicated: the directories in their order, and what is left out of each.

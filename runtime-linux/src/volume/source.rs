@@ -28,20 +28,19 @@ use havre_core::{
     rng::Rng,
     time::Instant,
 };
+use havre_replication::files::{
+    directories::ReplicatedDirectories,
+    dirty_set::DirtySet,
+    encoder::ChangeEncoder,
+    exclusions::ExcludedEntries,
+    selection::{DirtySelection, SelectionContext},
+};
 use havre_runtime::{storage::is_disk_failure, volume::listener::TargetConnection};
 use rustix::io::Errno;
 
 use super::{
-    cover::{MarkSelection, MarkingContext},
-    helper::HelperThread,
-    marks::MarkTable,
-    mounting,
-    place::{ExcludedEntries, ReplicatedDirectories},
-    settings::VolumeSettings,
-    strangers::ForeignWriters,
-    trust::SyncTrust,
-    unseen::BackgroundSearch,
-    uring::FlushRing,
+    helper::HelperThread, mounting, settings::VolumeSettings, strangers::ForeignWriters,
+    trust::SyncTrust, unseen::BackgroundSearch, uring::FlushRing,
 };
 use crate::{
     clock,
@@ -51,7 +50,6 @@ use crate::{
 
 mod copying;
 mod cork;
-mod crossing;
 mod flushing;
 mod intake;
 mod meter;
@@ -86,7 +84,7 @@ pub(super) enum SourceReport {
 pub(super) struct SourceDataPath {
     pub(super) machine: ReplicationSource,
     out: Out<SourceAction>,
-    table: MarkTable,
+    table: DirtySet,
     /// The search for what others changed before the start. No target is admitted before it ends:
     /// `admissions` wait.
     looking: Option<BackgroundSearch>,
@@ -102,10 +100,11 @@ pub(super) struct SourceDataPath {
     next_ticket: u32,
     /// The order to end, until the kernel has handed over what it holds back.
     closing: Option<(OpId, SourceOrder)>,
-    cover: MarkSelection,
+    cover: DirtySelection,
     trust: SyncTrust,
     flushing: Flushing,
     syncer: HelperThread<SourceReport>,
+    encoder: ChangeEncoder,
     shipping: Shipping,
     peer: TargetConnection,
     cork: StreamCork,
@@ -130,10 +129,10 @@ impl SourceDataPath {
     #[expect(clippy::result_large_err, reason = "the table is given back, once in a mount")]
     pub(super) fn start(
         settings: &VolumeSettings,
-        mut table: MarkTable,
+        mut table: DirtySet,
         generation: Generation,
         waker: &Arc<Waker>,
-    ) -> Result<Self, (MarkTable, String)> {
+    ) -> Result<Self, (DirtySet, String)> {
         match Self::prepare(settings, waker) {
             Ok((sessions, places, ring, syncer, copying)) => {
                 let rfs = &settings.rfs;
@@ -161,10 +160,11 @@ impl SourceDataPath {
                     free: Vec::new(),
                     next_ticket: 0,
                     closing: None,
-                    cover: MarkSelection::default(),
+                    cover: DirtySelection::default(),
                     trust: settings.trust.clone(),
                     flushing: Flushing::new(ring),
                     syncer,
+                    encoder: ChangeEncoder::default(),
                     shipping: Shipping::default(),
                     peer: TargetConnection::new(settings.link()),
                     cork: StreamCork::default(),
@@ -214,7 +214,7 @@ impl SourceDataPath {
             let mut session = mounting::open(settings, &config.dir, options)?;
             let parts = session.parts().map_err(explain)?;
             let excluded = ExcludedEntries::new(config)?;
-            roots.push((parts.directory, excluded.clone()));
+            roots.push((super::fs::handle(parts.directory), excluded.clone()));
             session.exclude(excluded);
             sessions.push(session);
         }
@@ -273,7 +273,7 @@ impl SourceDataPath {
         self.syncer.run(move |results| {
             for (directory, kept) in kept {
                 let open = || {
-                    let mount = super::place::open_root(&directory);
+                    let mount = super::fs::open_root(&directory);
                     mount.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
                 };
                 if let Err(error) = kept.collect(open) {
@@ -294,7 +294,7 @@ impl SourceDataPath {
     }
 
     /// Ends: unmounts, and gives the marks back.
-    pub(super) fn end(mut self, settings: &VolumeSettings) -> MarkTable {
+    pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
         self.strangers.end(&mut self.table);
         for (_, pending) in self.pending.drain() {
             let (root, applied) = match pending {
@@ -390,14 +390,14 @@ impl SourceDataPath {
             files.reply(applied);
             return;
         };
-        let mut scene = MarkingContext {
+        let mut scene = SelectionContext {
             table: &mut self.table,
-            places: &mut self.places,
+            places: &self.places,
             files: self.sessions[usize::from(root)].files(),
             root,
             alone: matches!(self.machine.mode(), SourceMode::Solo | SourceMode::Orphaned),
         };
-        let marks = self.cover.marks(&mut scene, &operation);
+        let marks = self.cover.marks(&mut scene, operation.in_directory(root));
         let only_barrier = operation.changes().iter().all(ReplicatedChange::is_barrier);
         let expects_barrier = self.flushing.expects_barrier(root, &operation);
         let kind = match (operation.is_barrier(), only_barrier) {
@@ -466,6 +466,7 @@ impl SourceDataPath {
             SourceAction::ShipItem { seq, .. } => self.ship_step(seq),
             SourceAction::Resend { after } => self.shipping.resend(after, &mut self.peer),
             SourceAction::Discard => {
+                self.encoder.discard();
                 let returned = self.shipping.discard();
                 self.give_back(returned);
                 self.copying.end_round();
@@ -494,7 +495,7 @@ impl SourceDataPath {
         };
         let files = self.sessions[usize::from(root)].files();
         if self.machine.ships() {
-            self.shipping.before(ticket, root, &operation, files, &self.places);
+            self.encoder.before(ticket, operation.in_directory(root), files, &self.places);
         }
         let applied = files.apply(operation);
         self.note_applied(marks, applied.operation());
@@ -506,10 +507,10 @@ impl SourceDataPath {
             (Some(_), false) => ApplyOutcome::Unsure,
         };
         if ended != ApplyOutcome::Changed {
-            self.shipping.forget(ticket);
+            self.encoder.forget(ticket);
         } else if self.machine.ships() {
             self.note_time(ticket, root, &applied);
-            self.shipping.cross(ticket, &applied, &mut self.places);
+            self.encoder.cross(ticket, applied.changes(), &self.places);
         }
         self.pending.insert(ticket, PendingOperation::Done(root, applied));
         if ended == ApplyOutcome::Changed {
@@ -538,7 +539,7 @@ impl SourceDataPath {
         if let Some(stat) = stat {
             let nanoseconds = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
             let modified = FileTime { seconds: stat.st_mtime, nanoseconds };
-            self.shipping.after(ticket, root, file.id, modified);
+            self.encoder.after(ticket, root, file.id, modified);
         }
     }
 

@@ -30,12 +30,12 @@ use havre_core::{
         record::{FileTime, Location},
     },
 };
-use rustix::fs::OFlags;
+use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
+use havre_replication::fs::OpenFor;
 
 use super::{
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    marks::MarkTable,
-    place::{ReplicatedDirectories, magic_path},
+    fs::magic_path,
     settings::VolumeSettings,
     unseen::{before_now, changed_since},
     users::{self, ForeignProcess, OwnProcesses},
@@ -140,7 +140,7 @@ impl ForeignWriters {
 
     /// Ends the watch, and marks what was written last. After this no other path gets covered, and
     /// soon the thread has nothing open.
-    pub(super) fn end(self, table: &mut MarkTable) {
+    pub(super) fn end(self, table: &mut DirtySet) {
         self.halt.halt();
         let end = Instant::now() + END_MAX;
         while let Ok(report) =
@@ -413,10 +413,11 @@ impl ForeignWriterSearch {
     }
 
     fn stamp(&self, (number, path): &FileAt) -> io::Result<Stamp> {
-        let file = self.places.open(&location(*number, path), OFlags::RDONLY | OFlags::NOATIME)?;
+        let file = self.places.open(&location(*number, path), OpenFor::Reading)?;
+        let file = super::fs::descriptor(&*file);
         // Only a write to a clean page gives a mapped file a new time, so pages are cleaned here.
-        rustix::fs::fdatasync(&file)?;
-        let stat = rustix::fs::fstat(&file)?;
+        rustix::fs::fdatasync(file)?;
+        let stat = rustix::fs::fstat(file)?;
         Ok((stat.st_mtime, stat.st_mtime_nsec, stat.st_size))
     }
 

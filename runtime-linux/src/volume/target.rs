@@ -6,7 +6,12 @@
 //! through descriptors opened before. What arrives in one batch is acknowledged first and carried
 //! out then; syncs run beside.
 
-use std::{collections::VecDeque, ops::Range, os::fd::BorrowedFd, sync::Arc};
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    os::fd::{BorrowedFd, OwnedFd},
+    sync::Arc,
+};
 
 use havre_core::{
     effect::{Outcome, VolumeNews},
@@ -16,11 +21,15 @@ use havre_core::{
     replication::{
         intent::MarkId,
         item::{MarkedItem, ResyncStep},
-        record::{AttributeTarget, ReplicatedChange},
+        record::{FileId, ReplicatedChange},
         stream::{ItemKey, StreamElement, ToSource, ToTarget, in_messages, split_frame},
         target::{ReplicationTarget, TargetAction, TargetConfig, TargetInput, TargetOrder},
     },
     time::Instant,
+};
+use havre_replication::files::{
+    apply::ChangeApplier, directories::ReplicatedDirectories, dirty_set::DirtySet,
+    exclusions::ExcludedEntries, resync::ResyncTarget,
 };
 use havre_runtime::volume::{
     dialer::{ANSWER_LIMIT, FromSource, SourceConnection},
@@ -35,12 +44,9 @@ mod strangers;
 
 use self::{dirty::Dirty, quarantine::TargetQuarantine};
 use super::{
-    apply::ChangeApplier,
+    fs::{descriptor, root_handle},
     helper::HelperThread,
-    marks::MarkTable,
-    place::{ExcludedEntries, ReplicatedDirectories, open_root},
     readonly,
-    resync::StepPerformer,
     settings::VolumeSettings,
     strangers::ForeignWriters,
     unseen::BackgroundSearch,
@@ -48,6 +54,11 @@ use super::{
     usable,
 };
 use crate::{clock, waker::Waker};
+
+/// How many files a target keeps open.
+fn open_max() -> usize {
+    usize::try_from(crate::open_files::raise() / 2).unwrap_or(usize::MAX).min(16_384)
+}
 
 /// An element that waits for its turn.
 struct WaitingElement {
@@ -60,12 +71,12 @@ struct WaitingElement {
 pub(super) struct TargetDataPath {
     machine: ReplicationTarget,
     out: Out<TargetAction>,
-    table: MarkTable,
+    table: DirtySet,
     /// The search for what others changed before the start. No connection is made before it ends.
     looking: Option<BackgroundSearch>,
     strangers: ForeignWriters,
     applier: ChangeApplier,
-    fixer: StepPerformer,
+    fixer: ResyncTarget,
     quarantine: TargetQuarantine,
     settings: VolumeSettings,
     peer: SourceConnection,
@@ -88,10 +99,10 @@ impl TargetDataPath {
     #[expect(clippy::result_large_err, reason = "the table is given back, once in a role")]
     pub(super) fn start(
         settings: &VolumeSettings,
-        mut table: MarkTable,
+        mut table: DirtySet,
         generation: Generation,
         waker: &Arc<Waker>,
-    ) -> Result<Self, (MarkTable, String)> {
+    ) -> Result<Self, (DirtySet, String)> {
         let parts = Self::prepare(settings, waker).and_then(|(places, ring, syncer)| {
             Ok((TargetQuarantine::begin(settings, &places, waker)?, places, ring, syncer))
         });
@@ -104,7 +115,7 @@ impl TargetDataPath {
         };
         // What an earlier role wrote may be in the cache only, and later syncs may cover only files
         // that change from here on.
-        let mut applier = ChangeApplier::new(places);
+        let mut applier = ChangeApplier::new(places, open_max());
         let synced = settings.trust.sync_everything(applier.places());
         if synced.is_err() && table.persist(&[MarkId::EVERYTHING]).is_err() {
             settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
@@ -124,7 +135,7 @@ impl TargetDataPath {
             looking,
             strangers: ForeignWriters::begin(settings, applier.places(), waker, false),
             applier,
-            fixer: StepPerformer::default(),
+            fixer: ResyncTarget::default(),
             quarantine,
             settings: settings.clone(),
             peer: SourceConnection::new(settings.link()),
@@ -149,7 +160,7 @@ impl TargetDataPath {
         let mut roots = Vec::new();
         for config in &settings.rfs.directories {
             let explain = |error: std::io::Error| format!("{}: {error}", config.dir.display());
-            roots.push((open_root(&config.dir).map_err(explain)?, ExcludedEntries::new(config)?));
+            roots.push((root_handle(&config.dir).map_err(explain)?, ExcludedEntries::new(config)?));
             readonly::cover(&config.dir).map_err(explain)?;
         }
         let ring = FlushRing::new(waker);
@@ -168,7 +179,7 @@ impl TargetDataPath {
     }
 
     /// Ends: uncovers the directories, and gives the marks back.
-    pub(super) fn end(mut self) -> MarkTable {
+    pub(super) fn end(mut self) -> DirtySet {
         self.strangers.end(&mut self.table);
         self.settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
         self.table
@@ -457,8 +468,7 @@ impl TargetDataPath {
             self.flushes_ok = true;
             if let [only] = &dirty.files[..]
                 && self.pace.allows()
-                && let Some(file) =
-                    self.applier.sync_descriptor(Some(&AttributeTarget::Id(only.id)))
+                && let Some(file) = self.descriptor_of(only.id)
             {
                 let begun = std::time::Instant::now();
                 let ok = self.settings.trust.sync_file(&file, only.only_data).is_ok();
@@ -466,8 +476,7 @@ impl TargetDataPath {
                 return self.input(TargetInput::Synced { ok });
             }
             for (token, dirty) in dirty.files.iter().enumerate() {
-                let named = AttributeTarget::Id(dirty.id);
-                let Some(file) = self.applier.sync_descriptor(Some(&named)) else { continue };
+                let Some(file) = self.descriptor_of(dirty.id) else { continue };
                 match self.ring.flush(token as u64, file, dirty.only_data) {
                     Ok(()) => self.flushes += 1,
                     Err(_) => self.flushes_ok = false,
@@ -486,6 +495,10 @@ impl TargetDataPath {
             // The loop may have ended.
             let _ = results.send(ok);
         });
+    }
+
+    fn descriptor_of(&self, id: FileId) -> Option<Arc<OwnedFd>> {
+        Some(Arc::clone(descriptor(&*self.applier.file(id).ok()??)))
     }
 
     fn synced(&mut self, ok: bool) {

@@ -42,7 +42,7 @@ struct TestNode {
     size: u64,
     link: Option<PathBuf>,
     device: u64,
-    xattrs: Vec<u8>,
+    xattrs: havre_replication::fs::Xattrs,
     /// The first of the names that the file has in this tree.
     first_name: PathBuf,
 }
@@ -66,9 +66,8 @@ impl Tree {
         } else {
             names.entry(stat.ino()).or_insert_with(|| at.to_owned()).clone()
         };
-        let dir = fs::File::open(root).expect("open");
-        let name = if at.as_os_str().is_empty() { &b"."[..] } else { at.as_os_str().as_bytes() };
-        let xattrs = super::resync::testing_xattrs(&dir, name);
+        let dir = super::fs::handle(fs::File::open(root).expect("open").into());
+        let xattrs = dir.xattrs(at.as_os_str().as_bytes()).expect("extended attributes");
         self.entries.insert(
             at.to_owned(),
             TestNode {

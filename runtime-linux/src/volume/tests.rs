@@ -1,15 +1,19 @@
 //! Two data paths in one process, with real mounts and a real connection: what is written on the
 //! source is on the target, whatever is cut in between.
 
+mod apply;
 mod barriers;
 mod crossing;
 mod direct;
+mod directories;
+mod dirty_set;
 mod ending;
 mod faults;
 mod holder;
 mod names;
 mod quarantine;
 mod random;
+mod resync;
 mod returning;
 mod source;
 mod strangers;

@@ -27,13 +27,14 @@ use havre_core::{
     status::StorageTarget,
     time::Instant,
 };
+use havre_replication::files::dirty_set::DirtySet;
 use havre_runtime::{server::on_a_thread, storage::DiskProbe, volume::idle::IdlePolling};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    label::CopyLabels, marks::MarkTable, mounting, probe::ProbedDirectories,
-    settings::VolumeSettings, source::SourceDataPath, target::TargetDataPath,
+    label::CopyLabels, mounting, probe::ProbedDirectories, settings::VolumeSettings,
+    source::SourceDataPath, target::TargetDataPath,
 };
 use crate::{clock, waker::Waker};
 
@@ -147,7 +148,7 @@ pub fn start(
 
 #[expect(clippy::large_enum_variant, reason = "there is one role in a thread")]
 enum DataPathRole {
-    Idle { table: Option<MarkTable> },
+    Idle { table: Option<DirtySet> },
     Source(Box<SourceDataPath>),
     Target(Box<TargetDataPath>),
 }

@@ -19,9 +19,8 @@ use std::{
     },
 };
 
+use havre_replication::files::directories::ReplicatedDirectories;
 use rustix::io::Errno;
-
-use super::place::ReplicatedDirectories;
 
 /// Where notes are kept: in memory, so that a full or failing disk does not lose them.
 const NOTES: &str = "/run/havre";
@@ -102,7 +101,7 @@ impl SyncTrust {
     /// Syncs the file systems of every replicated directory; later ones are left out after a
     /// failure.
     pub fn sync_everything(&self, places: &ReplicatedDirectories) -> io::Result<()> {
-        places.roots().try_for_each(|dir| self.sync(dir))
+        places.roots().try_for_each(|dir| self.sync(super::fs::descriptor(dir)))
     }
 
     /// Trusts the disk again: what may have been in the cache only was written and synced anew.

@@ -13,14 +13,13 @@ use std::{
 };
 
 use havre_core::replication::{intent::MarkId, item::MarkedItem, record::FileTime};
+use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 use rustix::{
     fs::Stat,
     time::{ClockId, clock_gettime},
 };
 
-use super::{
-    helper::HelperThread, marks::MarkTable, place::ReplicatedDirectories, settings::VolumeSettings,
-};
+use super::{helper::HelperThread, settings::VolumeSettings};
 use crate::waker::Waker;
 
 mod looking;
@@ -133,7 +132,10 @@ fn time(clock: ClockId) -> FileTime {
 
 /// The inode numbers of the replicated directories.
 fn numbers(places: &ReplicatedDirectories) -> Vec<u64> {
-    places.roots().map(|dir| rustix::fs::fstat(dir).map_or(0, |stat| stat.st_ino)).collect()
+    places
+        .roots()
+        .map(|dir| rustix::fs::fstat(super::fs::descriptor(dir)).map_or(0, |stat| stat.st_ino))
+        .collect()
 }
 
 /// The search through one copy.
@@ -174,7 +176,7 @@ impl UnseenChangeSearch {
     }
 
     /// Marks what was found, and forgets the note.
-    fn mark(self, table: &mut MarkTable) -> Vec<MarkId> {
+    fn mark(self, table: &mut DirtySet) -> Vec<MarkId> {
         let marks: Vec<MarkId> = if self.everything {
             vec![MarkId::EVERYTHING]
         } else {
@@ -239,11 +241,11 @@ impl BackgroundSearch {
     /// Searches for what others have changed, if it is known since when, and marks it. `None`:
     /// nothing is left to search. The directories must be covered by now.
     pub(super) fn begin(
-        table: &mut MarkTable,
+        table: &mut DirtySet,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
     ) -> Option<Self> {
-        let known = table.known()?;
+        let known = &KnownCopyState::decode(table.known()?)?;
         let at_once = at_once(known);
         let mut search = UnseenChangeSearch::new(places.clone(), known.clone());
         if search.go_on(at_once) {
@@ -264,7 +266,7 @@ impl BackgroundSearch {
     }
 
     /// At the end of the search: what is marked now.
-    pub(super) fn ended(&self, table: &mut MarkTable) -> Option<Vec<MarkId>> {
+    pub(super) fn ended(&self, table: &mut DirtySet) -> Option<Vec<MarkId>> {
         let (search, ended) = self.0.result()?;
         if ended {
             return Some(search.mark(table));

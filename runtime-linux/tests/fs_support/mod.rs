@@ -27,10 +27,10 @@ use havre_linux::{
         ServedFiles, TurnOutcome, mounted_at, unmount,
     },
     holder::{self, HolderClient},
-    volume::{
-        apply::ChangeApplier,
-        place::{ExcludedEntries, ReplicatedDirectories, open_root},
-    },
+    volume::fs::root_handle,
+};
+use havre_replication::files::{
+    apply::ChangeApplier, directories::ReplicatedDirectories, exclusions::ExcludedEntries,
 };
 use rustix::{
     event::{PollFd, PollFlags, Timespec},
@@ -138,14 +138,14 @@ struct LocalReplication {
 
 impl LocalReplication {
     fn new(replica: &Path) -> Self {
-        let root = open_root(replica).expect("the replica is there");
+        let root = root_handle(replica).expect("the replica is there");
         Self {
             waiting: VecDeque::new(),
             applied: Vec::new(),
-            applier: ChangeApplier::new(ReplicatedDirectories::new([(
-                root,
-                ExcludedEntries::default(),
-            )])),
+            applier: ChangeApplier::new(
+                ReplicatedDirectories::new([(root, ExcludedEntries::default())]),
+                usize::MAX,
+            ),
             bound: HashSet::new(),
             closed: Vec::new(),
         }

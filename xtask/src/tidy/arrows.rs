@@ -7,12 +7,23 @@ use anyhow::{Context, Result};
 use super::SourceFile;
 
 /// Each crate, and the crates of this workspace it may use.
-const CRATES: [(&str, &[&str]); 9] = [
+const CRATES: [(&str, &[&str]); 10] = [
     ("core", &["havre-core"]),
+    ("replication", &["havre-core"]),
     ("runtime", &["havre-core"]),
-    ("sim", &["havre-core", "havre-runtime"]),
+    ("sim", &["havre-core", "havre-replication", "havre-runtime"]),
     ("console", &["havre-core", "havre-runtime"]),
-    ("runtime-linux", &["havre-core", "havre-runtime", "havre-console", "havre-sim", "havre-ebpf"]),
+    (
+        "runtime-linux",
+        &[
+            "havre-core",
+            "havre-replication",
+            "havre-runtime",
+            "havre-console",
+            "havre-sim",
+            "havre-ebpf",
+        ],
+    ),
     ("runtime-windows", &["havre-core", "havre-runtime", "havre-console"]),
     ("ebpf", &[]),
     ("harness", &[]),

@@ -12,7 +12,7 @@ use crate::{
         action::DirectoryEntry,
         arena::{NameRow, NodeRow},
     },
-    volume::place::unnamed,
+    volume::unnamed,
 };
 
 impl InodeTree {

@@ -21,19 +21,17 @@ use havre_core::{
     status::ResyncProgress,
     time::Instant,
 };
+use havre_replication::files::{
+    directories::ReplicatedDirectories,
+    history::{ChangeCounter, CopyOrder, MarkedChanges},
+    resync::{CopyStop, CopyTally, ResyncSource, StepLink as _, copy_size},
+};
 
 use self::link::{ChannelLink, EncodedStep, PayloadPool};
 use super::{SourceDataPath, meter::CopyMeter, yielding::CopyYield};
 use crate::{
     clock,
-    volume::{
-        helper::HelperThread,
-        place::ReplicatedDirectories,
-        resync::{
-            ChangeCounter, CopyOrder, CopyStop, CopyTally, ItemCopier, MarkedChanges,
-            StepLink as _, copy_size, directory_sizes,
-        },
-    },
+    volume::{helper::HelperThread, quarantined::directory_sizes},
     waker::Waker,
 };
 
@@ -60,7 +58,7 @@ enum CopyingReport {
 struct CopyingRound {
     reports: Receiver<CopyingReport>,
     answers: Sender<StepAnswer>,
-    worker: Arc<Mutex<(ItemCopier, ChannelLink)>>,
+    worker: Arc<Mutex<(ResyncSource, ChannelLink)>>,
     pool: PayloadPool,
     /// Ordered, and not given to the thread yet.
     due: Vec<(MarkId, CopyOrder)>,
@@ -74,7 +72,7 @@ impl CopyingRound {
     fn new(places: &ReplicatedDirectories, counter: ChangeCounter, waker: &Arc<Waker>) -> Self {
         let pool = PayloadPool::default();
         let (link, reports, answers) = ChannelLink::new(pool.clone(), waker);
-        let worker = Arc::new(Mutex::new((ItemCopier::new(places.clone(), counter), link)));
+        let worker = Arc::new(Mutex::new((ResyncSource::new(places.clone(), counter), link)));
         let meter = CopyMeter::default();
         let sizes = Arc::default();
         Self { reports, answers, worker, pool, due: Vec::new(), hinted: false, meter, sizes }
@@ -278,20 +276,18 @@ mod tests {
     use std::{fs, sync::mpsc::channel, thread, time::Duration};
 
     use havre_core::replication::record::Location;
+    use havre_replication::files::exclusions::ExcludedEntries;
     use tempfile::tempdir;
 
     use super::*;
-    use crate::volume::{
-        place::{ExcludedEntries, open_root},
-        testkit::until,
-    };
+    use crate::volume::{fs::root_handle, testkit::until};
 
     #[test]
     fn it_ends_while_the_target_owes_an_answer() {
         let dir = tempdir().expect("tempdir");
         fs::write(dir.path().join("f"), b"text").expect("write");
         let places = ReplicatedDirectories::new([(
-            open_root(dir.path()).expect("open"),
+            root_handle(dir.path()).expect("open"),
             ExcludedEntries::default(),
         )]);
         let waker = Arc::new(Waker::new().expect("a descriptor"));

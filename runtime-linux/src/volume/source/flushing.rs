@@ -17,6 +17,7 @@ use havre_core::replication::{
     record::{FileId, ReplicatedChange},
     source::{RequestTicket, SourceInput},
 };
+use havre_replication::files::bindings::global;
 use havre_runtime::volume::pace::SyncPace;
 use rustix::io::Errno;
 
@@ -24,7 +25,7 @@ use super::{PendingOperation, SourceDataPath, SourceReport};
 use crate::{
     fuse::{DirectCall, Operation},
     pieces::{EarlyWriting, start_writing},
-    volume::{identity::global, uring::FlushRing},
+    volume::{fs::descriptor, uring::FlushRing},
 };
 
 /// Files whose habits are known at most.
@@ -150,7 +151,7 @@ impl SourceDataPath {
         self.pending.insert(ticket, pending);
 
         let Some((file, data_only)) = file else {
-            let synced = self.places.root(root).map(|dir| self.trust.sync(dir));
+            let synced = self.places.root(root).map(|dir| self.trust.sync(descriptor(&**dir)));
             return self.flushed(ticket, synced.unwrap_or(Ok(())));
         };
         if data_only && self.flushing.clean.as_ptr() == Arc::as_ptr(&file) {

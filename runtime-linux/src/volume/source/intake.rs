@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 
 use havre_core::{effect::VolumeNews, replication::record::FileId};
+use havre_replication::files::bindings::global;
 
 use super::SourceDataPath;
-use crate::{
-    fuse::{Interceptor, Operation, ServedFiles, TurnOutcome},
-    volume::identity,
-};
+use crate::fuse::{Interceptor, Operation, ServedFiles, TurnOutcome};
 
 /// What a mount hands over in one turn.
 #[derive(Default)]
@@ -29,7 +27,7 @@ impl Interceptor for Intake {
     }
 
     fn closed(&mut self, id: FileId) {
-        self.events.push_back(IntakeEvent::Closed(identity::global(self.root, id)));
+        self.events.push_back(IntakeEvent::Closed(global(self.root, id)));
     }
 }
 
@@ -72,7 +70,7 @@ impl SourceDataPath {
                 IntakeEvent::Closed(id) => {
                     self.cover.closed(id);
                     self.flushing.closed(id);
-                    self.shipping.closed(id);
+                    self.encoder.closed(id);
                 }
             }
         }

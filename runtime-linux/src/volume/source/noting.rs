@@ -1,5 +1,5 @@
-//! Keeps [`MarkedChanges`](crate::volume::resync::MarkedChanges) true: every way in which a mark
-//! comes to stand for a difference passes here.
+//! Keeps [`MarkedChanges`](havre_replication::files::history::MarkedChanges) true: every way in
+//! which a mark comes to stand for a difference passes here.
 
 use havre_core::replication::{
     intent::{MarkId, MarkSet},

@@ -1,57 +1,23 @@
-//! Putting changes into the stream: file ids bound before their first use, frames kept until the
-//! target has received them.
+//! Puts changes into the stream, and keeps their frames until the target has received them.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    ops::Range,
-    sync::Arc,
-};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use havre_core::{
     ids::Seq,
     replication::{
-        record::{AttributeTarget, FileId, FileTime, Location, ReplicatedChange},
         source::RequestTicket,
         stream::{ItemKey, StreamElement, StreamMessage as _, ToTarget},
     },
 };
 use havre_runtime::volume::{listener::TargetConnection, stream::OutgoingFrame};
 
-use super::{
-    PendingOperation, SourceDataPath,
-    crossing::{self, Crossing, crosses},
-};
-use crate::{
-    fuse::{AppliedOperation, Operation, ServedFiles},
-    volume::{
-        identity::{BoundFiles, CrossingCount, global, map_ids},
-        place::ReplicatedDirectories,
-    },
-};
+use super::{PendingOperation, SourceDataPath};
 
-/// What the target holds open, and what it has not received.
+/// What the target has not received.
 #[derive(Debug, Default)]
 pub(super) struct Shipping {
-    bound: BoundFiles,
-    /// What must be shipped with a change that is being applied, as it was before that.
-    prefixes: HashMap<RequestTicket, ShippedContext>,
     kept: VecDeque<(Seq, UnreceivedFrame)>,
     spare: Vec<Vec<u8>>,
-}
-
-#[derive(Debug, Default)]
-struct ShippedContext {
-    opens: Vec<ReplicatedChange>,
-    /// The count of crossed names when the change was submitted.
-    names: CrossingCount,
-    /// Shipped in place of the change.
-    instead: Option<Crossing>,
-    /// Follows the change.
-    times: Option<ReplicatedChange>,
-    /// The file that loses its last name by this change.
-    orphan: Option<FileId>,
-    /// The change names a file that the target cannot have.
-    impossible: bool,
 }
 
 /// A frame that the target has not received.
@@ -88,96 +54,6 @@ const SPARE_BYTES: usize = 40 << 10;
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 impl Shipping {
-    /// Notes, before an operation is applied, where the files are that it names.
-    pub(super) fn before(
-        &mut self,
-        ticket: RequestTicket,
-        root: u8,
-        operation: &Operation,
-        files: &ServedFiles,
-        places: &ReplicatedDirectories,
-    ) {
-        let mut prefix = ShippedContext { names: self.bound.names(), ..ShippedContext::default() };
-        let last = operation.last_name_of();
-        prefix.orphan = last.map(|id| global(root, id));
-        for id in operation
-            .changes()
-            .iter()
-            .flat_map(|change| change.ids().into_iter().flatten())
-            .chain(last)
-        {
-            let name = global(root, id);
-            if self.bound.contains(name) {
-                continue;
-            }
-            match files.location(id) {
-                Some(location) => prefix.opens.push(ReplicatedChange::Open { id: name, location }),
-                None => prefix.impossible = true,
-            }
-        }
-        let links = |change: &ReplicatedChange| matches!(change, ReplicatedChange::LinkOpen { .. });
-        prefix.impossible &= operation.changes().iter().any(links);
-        let excluded = |place: &Location| places.excludes_as(place, || false);
-        let arrives = |change: &ReplicatedChange| match change {
-            ReplicatedChange::Link { from, to } => excluded(from) && !excluded(to),
-            _ => false,
-        };
-        prefix.impossible |= operation.changes().iter().any(arrives);
-        if !prefix.opens.is_empty() || prefix.orphan.is_some() || prefix.impossible {
-            self.prefixes.insert(ticket, prefix);
-        }
-    }
-
-    /// Notes, after an operation was applied, which modification time the file has got by it: the
-    /// kernel tells only of those that it keeps itself.
-    pub(super) fn after(
-        &mut self,
-        ticket: RequestTicket,
-        root: u8,
-        id: FileId,
-        modified: FileTime,
-    ) {
-        let target = AttributeTarget::Id(global(root, id));
-        let times = ReplicatedChange::SetTimes { target, accessed: None, modified: Some(modified) };
-        self.prefixes.entry(ticket).or_default().times = Some(times);
-    }
-
-    /// Finds, after an operation was applied, what is shipped of a rename between what is
-    /// replicated and what is not.
-    pub(super) fn cross(
-        &mut self,
-        ticket: RequestTicket,
-        applied: &AppliedOperation,
-        places: &mut ReplicatedDirectories,
-    ) {
-        let renamed =
-            |change: &&ReplicatedChange| matches!(change, ReplicatedChange::Rename { .. });
-        let Some(rename) = applied.changes().iter().find(renamed) else { return };
-        if !crosses(places, rename) {
-            return;
-        }
-        self.bound.names_crossed();
-        let prefix = self.prefixes.entry(ticket).or_default();
-        match crossing::of(places, rename) {
-            Some(mut crossing) => {
-                let others = applied.changes().iter().filter(|change| !renamed(change));
-                crossing.changes.extend(others.cloned());
-                prefix.instead = Some(crossing);
-            }
-            None => prefix.impossible = true,
-        }
-    }
-
-    /// The operation changed nothing.
-    pub(super) fn forget(&mut self, ticket: RequestTicket) {
-        self.prefixes.remove(&ticket);
-    }
-
-    /// A file is not used any more.
-    pub(super) fn closed(&mut self, id: FileId) {
-        self.bound.close(id);
-    }
-
     /// Sends a message; an element is kept.
     pub(super) fn send(&mut self, message: &ToTarget, peer: &mut TargetConnection) {
         if let ToTarget::Element { seq, .. } = message {
@@ -238,8 +114,6 @@ impl Shipping {
 
     /// Forgets the stream: nothing of it will be sent again.
     pub(super) fn discard(&mut self) -> ReturnedBuffers {
-        self.bound.clear();
-        self.prefixes.clear();
         self.drop_received(Seq(u64::MAX))
     }
 
@@ -264,48 +138,6 @@ impl Shipping {
         }
         returned
     }
-
-    /// Encodes the changes of one operation, with what must precede them.
-    fn encode(
-        &mut self,
-        prefix: &ShippedContext,
-        root: u8,
-        changes: &[ReplicatedChange],
-    ) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(128);
-        for id in self.bound.take_closing() {
-            ReplicatedChange::Close { id }.encode(&mut bytes);
-        }
-        for open in &prefix.opens {
-            if let ReplicatedChange::Open { id, .. } = open {
-                self.bound.bind(*id, prefix.names);
-            }
-            open.encode(&mut bytes);
-        }
-        for change in changes {
-            let mut change = change.clone();
-            map_ids(&mut change, |id| global(root, id));
-            if let ReplicatedChange::Create { id, .. } | ReplicatedChange::Temporary { id, .. } =
-                &change
-            {
-                self.bound.bind(*id, prefix.names);
-                if matches!(change, ReplicatedChange::Temporary { .. }) {
-                    self.bound.keep(*id);
-                }
-            }
-            for id in change.ids().into_iter().flatten() {
-                self.bound.used(id);
-            }
-            change.encode(&mut bytes);
-        }
-        if let Some(times) = &prefix.times {
-            times.encode(&mut bytes);
-        }
-        if let Some(orphan) = prefix.orphan {
-            self.bound.keep(orphan);
-        }
-        bytes
-    }
 }
 
 impl SourceDataPath {
@@ -316,27 +148,18 @@ impl SourceDataPath {
         };
         let root = *root;
         let files = self.sessions[usize::from(root)].files();
-        let prefix = self.shipping.prefixes.remove(&ticket).unwrap_or_default();
+        let encoded = self.encoder.encode(ticket, root, applied.changes());
         let writes = applied.changes().iter().any(|change| change.payload_len() > 0);
-        let (change, payload) = match &prefix.instead {
-            Some(crossing) => {
-                let mut change = self.shipping.encode(&prefix, root, &[]);
-                crossing.encode(&mut change);
-                (change, FramePayload::Copied(&crossing.payload))
+        let long = writes && applied.payload().len() > COPIED_BYTES_MAX;
+        let payload = match (&encoded.payload, long.then(|| files.lend(applied)).flatten()) {
+            (_, Some((buffer, range))) => {
+                FramePayload::Lent(BufferLender::Mount(root), buffer, range)
             }
-            None => {
-                let change = self.shipping.encode(&prefix, root, applied.changes());
-                let long = writes && applied.payload().len() > COPIED_BYTES_MAX;
-                let payload = match if long { files.lend(applied) } else { None } {
-                    Some((buffer, range)) => {
-                        FramePayload::Lent(BufferLender::Mount(root), buffer, range)
-                    }
-                    None if writes => FramePayload::Copied(applied.payload()),
-                    None => FramePayload::Copied(&[]),
-                };
-                (change, payload)
-            }
+            (Some(instead), None) => FramePayload::Copied(instead),
+            (None, None) if writes => FramePayload::Copied(applied.payload()),
+            (None, None) => FramePayload::Copied(&[]),
         };
+        let change = encoded.changes;
         match &payload {
             FramePayload::Copied(bytes) if self.flushing.hurried != Some(ticket) => {
                 self.cork.add(change.len() + bytes.len())
@@ -345,8 +168,8 @@ impl SourceDataPath {
         }
         let element = StreamElement::Change { change, sync };
         self.shipping.send_element(seq, element, payload, &mut self.peer);
-        if prefix.impossible {
-            self.lose_peer("a file that the other node does not have got a name");
+        if encoded.needs_resync {
+            self.lose_peer("an unreplicated file was linked or moved into the directory");
         }
     }
 

@@ -3,10 +3,11 @@
 use std::{fs, io::Write as _, process::Command};
 
 use havre_harness::need;
+use havre_replication::files::exclusions::ExcludedEntries;
 use tempfile::tempdir;
 
 use super::*;
-use crate::volume::place::{ExcludedEntries, open_root};
+use crate::volume::fs::root_handle;
 
 #[test]
 fn writes_through_a_mount_that_cannot_be_watched_are_known_by_the_files_times() {
@@ -18,7 +19,7 @@ fn writes_through_a_mount_that_cannot_be_watched_are_known_by_the_files_times() 
         .stdout(append().expect("create"))
         .spawn()
         .expect("sleep is there");
-    let places = [(open_root(place.path()).expect("open"), ExcludedEntries::default())];
+    let places = [(root_handle(place.path()).expect("open"), ExcludedEntries::default())];
     let (sender, _reports) = channel();
     let waker = Arc::new(Waker::new().expect("a descriptor"));
     let directories = vec![place.path().to_owned()];

@@ -13,13 +13,13 @@ use havre_core::{
     config::module::ReplicatedConfig, generation::Generation,
     replication::quarantine::CopyReplacement, status::KeptAside,
 };
+use havre_replication::files::dirty_set::DirtySet;
 use havre_runtime::quarantine::{QuarantineDuty, QuarantineRecords};
 use serde::{Deserialize, Serialize};
 
 use crate::volume::{
     label::{CopyLabels, DirectoryFinding},
-    marks::MarkTable,
-    resync::{ReplicatedFiles, kept_aside},
+    quarantined::{forget_replicated_files, kept_aside},
     settings::VolumeSettings,
 };
 
@@ -65,7 +65,7 @@ fn scopes(settings: &VolumeSettings) -> Vec<DirectoryScope> {
 pub(in crate::volume) fn before_following(
     settings: &VolumeSettings,
     labels: &CopyLabels,
-    table: &mut MarkTable,
+    table: &mut DirtySet,
     generation: Generation,
     keep_aside: Option<Generation>,
 ) -> Result<(), String> {
@@ -94,7 +94,7 @@ pub(in crate::volume) fn before_following(
         // A consent without a duty was given in advance, for the initial sync.
         let withdrawn = if pending.is_some() { records.withdraw_consent() } else { Ok(()) };
         withdrawn
-            .and_then(|()| ReplicatedFiles::forget(&settings.state_dir))
+            .and_then(|()| forget_replicated_files(&settings.state_dir))
             .and_then(|()| records.save_duty(&duty))
             .map_err(|error| format!("the quarantine cannot be prepared: {error}"))?;
     }
@@ -105,7 +105,7 @@ pub(in crate::volume) fn before_following(
 /// What this node replicated in its last role; empty if that is not known.
 fn scope_before(
     records: &QuarantineRecords,
-    table: &MarkTable,
+    table: &DirtySet,
     now: &[DirectoryScope],
 ) -> Vec<DirectoryScope> {
     match records.read::<Vec<DirectoryScope>>(SCOPE) {
@@ -118,7 +118,7 @@ fn scope_before(
 }
 
 /// This node's copy is the reference from now on, so it owes no quarantine.
-pub(in crate::volume) fn before_serving(settings: &VolumeSettings, table: &mut MarkTable) {
+pub(in crate::volume) fn before_serving(settings: &VolumeSettings, table: &mut DirtySet) {
     end(settings);
     note_scope(settings, &QuarantineRecords::at(&settings.state_dir), table);
 }
@@ -126,13 +126,13 @@ pub(in crate::volume) fn before_serving(settings: &VolumeSettings, table: &mut M
 /// Ends the duty. If that fails, the next resync quarantines needlessly, which does no harm.
 pub(super) fn end(settings: &VolumeSettings) {
     let ended = QuarantineRecords::at(&settings.state_dir).end_duty();
-    if let Err(error) = ended.and(ReplicatedFiles::forget(&settings.state_dir)) {
+    if let Err(error) = ended.and(forget_replicated_files(&settings.state_dir)) {
         tracing::warn!(%error, "the records of a finished quarantine cannot be removed");
     }
 }
 
 /// A failure must not prevent a takeover; the next resync then quarantines needlessly.
-fn note_scope(settings: &VolumeSettings, records: &QuarantineRecords, table: &mut MarkTable) {
+fn note_scope(settings: &VolumeSettings, records: &QuarantineRecords, table: &mut DirtySet) {
     let now = scopes(settings);
     let is_noted = records.read::<Vec<DirectoryScope>>(SCOPE).ok().flatten().as_ref() == Some(&now);
     let noted = if is_noted { Ok(()) } else { records.write(SCOPE, &now) };

@@ -17,6 +17,11 @@ use havre_core::{
     },
     time::Instant,
 };
+use havre_replication::files::{
+    directories::ReplicatedDirectories,
+    quarantine::{FileQuarantine, RoomShortage, free_bytes},
+    resync::ResyncTarget,
+};
 use havre_runtime::quarantine::{
     QuarantineConsent, QuarantineDuty, QuarantineQuestion, QuarantineRecords,
 };
@@ -25,11 +30,7 @@ use super::{TargetDataPath, duty};
 use crate::{
     volume::{
         helper::HelperThread,
-        place::ReplicatedDirectories,
-        resync::{
-            DivergedFiles, ReplicatedFiles, RoomShortage, StepPerformer, directory_sizes,
-            free_bytes, kept_aside,
-        },
+        quarantined::{directory_sizes, kept_aside, replicated_files},
         settings::VolumeSettings,
     },
     waker::Waker,
@@ -199,10 +200,11 @@ impl TargetDataPath {
             let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
             let due = all.filter(|(config, _)| duty.directories.contains_key(&config.dir));
             let roots = std::collections::BTreeSet::from_iter(due.map(|(_, root)| root));
-            let replicated = || ReplicatedFiles::open(&self.settings.state_dir);
-            (!roots.is_empty()).then(|| DivergedFiles::new(&duty.name, roots, replicated()))
+            let replicated = || replicated_files(&self.settings.state_dir);
+            (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
         });
-        self.fixer = StepPerformer::new(aside).rewriting(!self.settings.trust.holds());
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        self.fixer = ResyncTarget::new(aside, now).rewriting(!self.settings.trust.holds());
         self.send_marks();
     }
 
@@ -233,7 +235,7 @@ impl TargetDataPath {
     pub(super) fn end_quarantine(&mut self) {
         self.report_quarantine();
         if self.quarantine.duty.take().is_some() {
-            self.fixer = StepPerformer::default();
+            self.fixer = ResyncTarget::default();
             duty::end(&self.settings);
         }
     }

@@ -11,11 +11,12 @@ use havre_core::{
     effect::{Outcome, VolumeNews, VolumeRequest},
 };
 use havre_harness::need;
+use havre_replication::files::dirty_set::AppendError;
 use rustix::{fs::FallocateFlags, io::Errno};
 use tempfile::{TempDir, tempdir};
 
 use super::{Node, Pair, SyncTrust, ended, pattern, start, write_synced};
-use crate::volume::marklog::{AppendError, MarkLog};
+use crate::volume::marklog::MarkLog;
 
 /// A small file system of its own, so that it can be full.
 struct SmallDisk {

@@ -3,9 +3,10 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use havre_harness::need;
+use havre_replication::files::dirty_set::DirtySet;
 
 use super::*;
-use crate::volume::{marks::MarkTable, unseen::tests::IMPATIENT};
+use crate::volume::unseen::tests::IMPATIENT;
 
 /// In sync with some files, then stopped.
 fn stopped() -> Pair {
@@ -39,7 +40,7 @@ fn start_again(pair: &mut Pair) -> u64 {
     pair.in_sync()
 }
 
-fn table(node: &Node) -> MarkTable {
+fn table(node: &Node) -> DirtySet {
     node.settings.open_marks().expect("the marks")
 }
 
@@ -61,7 +62,7 @@ fn a_stop_and_a_start_mark_nothing_if_nothing_was_changed() {
     let mut pair = stopped();
     assert!(table(&pair.source).known().is_some() && table(&pair.target).known().is_some());
     assert_eq!(start_again(&mut pair), 0);
-    let known = |node| table(node).known().cloned();
+    let known = |node| table(node).known().map(<[u8]>::to_vec);
     assert_eq!((known(&pair.source), known(&pair.target)), (None, None), "a crash notes nothing");
     close(&mut pair);
     pair.source.boot();

@@ -6,11 +6,11 @@ use havre_core::{
     generation::{Generation, Origin},
     replication::intent::MarkId,
 };
+use havre_replication::files::dirty_set::DirtySet;
 
 use super::{DataPathRole, VolumeThread};
 use crate::volume::{
     label::DirectoryFinding,
-    marks::MarkTable,
     mounting, readonly,
     source::SourceDataPath,
     target::{TargetDataPath, duty},
@@ -32,7 +32,7 @@ impl VolumeThread {
             && let Some(DataPathRole::Idle { table: Some(table) }) = &mut self.role
             // One that is there is older: its search was broken off, and is still needed.
             && table.known().is_none()
-            && let Err(error) = table.set_known(Some(KnownCopyState::of(&self.settings, until)))
+            && let Err(error) = table.set_known(Some(KnownCopyState::of(&self.settings, until).encode()))
         {
             tracing::warn!(%error, "later changes by others will not be noticed");
         }
@@ -48,7 +48,7 @@ impl VolumeThread {
         self.role = Some(DataPathRole::Idle { table });
     }
 
-    fn take_table(&mut self) -> Result<MarkTable, String> {
+    fn take_table(&mut self) -> Result<DirtySet, String> {
         self.become_idle();
         if let Some(DataPathRole::Idle { table }) = &mut self.role
             && let Some(table) = table.take()
@@ -193,7 +193,7 @@ impl VolumeThread {
     /// this node cannot know of them is compared later.
     fn know_copy(
         &mut self,
-        table: &mut MarkTable,
+        table: &mut DirtySet,
         directories: &[ReplicatedConfig],
         foreign: bool,
     ) -> Result<(), String> {
@@ -204,13 +204,13 @@ impl VolumeThread {
             && let Some(known) = self.labels.known(&self.settings)
         {
             // Others may have written since.
-            table.set_known(Some(known))?;
+            table.set_known(Some(known.encode()))?;
         }
         self.labels.begin(directories, foreign);
         Ok(())
     }
 
-    fn set_role(&mut self, made: Result<DataPathRole, (MarkTable, String)>) -> Result<(), String> {
+    fn set_role(&mut self, made: Result<DataPathRole, (DirtySet, String)>) -> Result<(), String> {
         match made {
             Ok(mut role) => {
                 match &mut role {

@@ -15,10 +15,14 @@ use havre_core::replication::{
     item::{MarkedItem, REGION_BYTES},
     record::Location,
 };
+use havre_replication::{
+    files::directories::ReplicatedDirectories,
+    fs::{OpenFor, is_absent},
+};
 use rustix::fs::{AtFlags, FileType, RawDir, Stat};
 
 use super::KnownCopyState;
-use crate::volume::place::{DIRECTORY, ReplicatedDirectories, is_absent};
+use crate::volume::fs::descriptor;
 
 /// Names of one part; a larger directory is shared out.
 const NAMES_MAX: usize = 2_048;
@@ -98,12 +102,12 @@ impl Looker<'_> {
     fn look(&mut self, part: &DuePart) {
         let (DuePart::Directory { place: directory, .. } | DuePart::Names { directory, .. }) = part;
         // By its name each time: the application may rename directories meanwhile.
-        let looked = self.places.open(directory, DIRECTORY).and_then(|dir| match part {
+        let looked = self.places.open(directory, OpenFor::Entries).and_then(|dir| match part {
             DuePart::Directory { above_changed, .. } => {
-                self.directory(dir.as_fd(), directory, *above_changed)
+                self.directory(descriptor(&*dir).as_fd(), directory, *above_changed)
             }
             DuePart::Names { changed, names, .. } => {
-                self.names(dir.as_fd(), directory, *changed, names)
+                self.names(descriptor(&*dir).as_fd(), directory, *changed, names)
             }
         });
         if let Err(error) = looked

@@ -8,10 +8,11 @@ use std::{
 };
 
 use havre_core::replication::{item::REGION_BYTES, record::Location};
+use havre_replication::files::exclusions::ExcludedEntries;
 use tempfile::{TempDir, tempdir};
 
 use super::*;
-use crate::volume::place::{ExcludedEntries, open_root};
+use crate::volume::fs::root_handle;
 
 /// Replicated directories, by number, with which nobody waits for a search.
 pub(in crate::volume) static IMPATIENT: Mutex<Vec<u64>> = Mutex::new(Vec::new());
@@ -55,7 +56,7 @@ fn known_now(roots: Vec<u64>) -> KnownCopyState {
 
 fn search(dir: &Path, known: &KnownCopyState) -> UnseenChangeSearch {
     let places =
-        ReplicatedDirectories::new([(open_root(dir).expect("open"), ExcludedEntries::default())]);
+        ReplicatedDirectories::new([(root_handle(dir).expect("open"), ExcludedEntries::default())]);
     let mut search = UnseenChangeSearch::new(places, known.clone());
     // One directory at a time.
     while !search.go_on(Duration::ZERO) {}
@@ -79,7 +80,7 @@ fn threads_that_share_many_directories_and_a_large_one_miss_nothing() {
         fs::write(name, b"").expect("write");
     }
     let places = ReplicatedDirectories::new([(
-        open_root(dir.path()).expect("open"),
+        root_handle(dir.path()).expect("open"),
         ExcludedEntries::default(),
     )]);
     let known = known_now(numbers(&places));

@@ -10,15 +10,17 @@ use havre_core::replication::{
     intent::MarkId,
     item::{BLOCK_BYTES, ResyncStep, StepAnswer},
 };
+use havre_replication::files::{
+    geometry::FileGeometry,
+    resync::{CopyStop, StepLink},
+};
 
 use super::CopyingReport;
-use crate::{
-    volume::resync::{CopyStop, STEP_PAYLOAD_BYTES, StepLink},
-    waker::Waker,
-};
+use crate::waker::Waker;
 
 /// Batches made and not yet taken by the loop.
 const BATCHES_MAX: usize = 8;
+const STEP_PAYLOAD_BYTES: u64 = FileGeometry::SERVER.payload_bytes();
 /// Steps of one batch.
 const STEPS_MAX: usize = 256;
 

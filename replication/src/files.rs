@@ -1,0 +1,16 @@
+//! Replication of directories, file by file. The crate's map says what each module does.
+
+pub mod apply;
+pub mod bindings;
+mod crossing;
+pub mod directories;
+pub mod dirty_set;
+pub mod encoder;
+pub mod exclusions;
+pub mod geometry;
+pub mod history;
+pub mod operation;
+pub mod quarantine;
+pub mod removal;
+pub mod resync;
+pub mod selection;

@@ -1,0 +1,388 @@
+//! Performs [`ReplicatedChange`]s on the secondary's underlying directories, strictly in the order
+//! given.
+//!
+//! A change may be performed twice; the rules for that stand in `havre_core::replication::record`
+//! and are followed here. A change whose directory is not there is an error, because the copies
+//! have diverged.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    io::{self, ErrorKind},
+    sync::Arc,
+};
+
+use havre_core::replication::record::{
+    AccessRights, AttributeTarget, FileId, Location, NodeKind, RenameMode, ReplicatedChange,
+};
+
+use super::{directories::ReplicatedDirectories, removal};
+use crate::fs::{EntryOf, FileHandle, Handle, ITSELF, InodeKind, NewEntry, OpenFor, found};
+
+mod attributes;
+
+/// A change that the operating system refused. Changes before it stand.
+#[derive(Debug)]
+pub struct ApplyError {
+    what: String,
+    /// What the operating system said.
+    pub source: io::Error,
+}
+
+impl fmt::Display for ApplyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.what, self.source)
+    }
+}
+
+impl std::error::Error for ApplyError {}
+
+/// Performs changes; holds the files that the source has bound.
+#[derive(Debug)]
+pub struct ChangeApplier {
+    places: ReplicatedDirectories,
+    files: HashMap<FileId, Handle>,
+    /// Bound files that have no name and are kept on disk instead of open, each with the number of
+    /// its replicated directory.
+    stashed: HashMap<FileId, u8>,
+    open_max: usize,
+}
+
+impl ChangeApplier {
+    /// Makes one with no file bound. The source binds any number of files without a name, so those
+    /// are stashed once more than `open_max` files are open.
+    pub fn new(places: ReplicatedDirectories, open_max: usize) -> Self {
+        places.roots().for_each(|root| root.drop_stashed(None));
+        Self { places, files: HashMap::new(), stashed: HashMap::new(), open_max }
+    }
+
+    /// Drops every binding: a new connection begins.
+    pub fn unbind_all(&mut self) {
+        self.files.clear();
+        if !std::mem::take(&mut self.stashed).is_empty() {
+            self.places.roots().for_each(|root| root.drop_stashed(None));
+        }
+    }
+
+    pub fn places(&mut self) -> &mut ReplicatedDirectories {
+        &mut self.places
+    }
+
+    /// The file that is bound to `id`. One that could not be bound has no replicated name, so its
+    /// changes are void.
+    pub fn file(&self, id: FileId) -> io::Result<Option<Handle>> {
+        if let Some(file) = self.files.get(&id) {
+            return Ok(Some(Arc::clone(file)));
+        }
+        let stashed = |root: &u8| self.places.root(*root)?.open_stashed(id.0);
+        self.stashed.get(&id).map(stashed).transpose()
+    }
+
+    /// Performs one change; `payload` are the bytes of a write.
+    pub fn apply(&mut self, change: &ReplicatedChange, payload: &[u8]) -> Result<(), ApplyError> {
+        let done = self.perform(change, payload);
+        done.map_err(|source| ApplyError { what: describe(change), source })
+    }
+
+    fn perform(&mut self, change: &ReplicatedChange, payload: &[u8]) -> io::Result<()> {
+        if self.leaves_alone(change) {
+            return Ok(());
+        }
+        match change {
+            ReplicatedChange::Open { id, location } => self.open(*id, location),
+            ReplicatedChange::Close { id } => {
+                self.unbind(*id);
+                Ok(())
+            }
+            ReplicatedChange::Write { id, offset, .. } => {
+                self.with_file(*id, |file| file.write_at(payload, *offset))
+            }
+            ReplicatedChange::Truncate { id, size } => {
+                self.with_file(*id, |file| file.set_len(*size))
+            }
+            ReplicatedChange::Allocate { id, mode, offset, len } => {
+                self.with_file(*id, |file| file.allocate(*mode, *offset..offset + len))
+            }
+            ReplicatedChange::CopyRange { from, from_offset, to, to_offset, len } => {
+                let Some(from) = self.file(*from)? else { return Ok(()) };
+                let range = *from_offset..from_offset + len;
+                self.with_file(*to, |to| to.copy_range(&*from, range, *to_offset))
+            }
+            ReplicatedChange::Create { location, id, access } => {
+                self.create(location, *id, *access)
+            }
+            ReplicatedChange::Temporary { directory, id, access } => {
+                let file = self.places.directory(directory)?.create_unnamed()?;
+                set_access(&*file, *access)?;
+                self.bind(*id, file, directory.root)
+            }
+            ReplicatedChange::LinkOpen { id, location } => self.link_open(*id, location),
+            ReplicatedChange::MakeDirectory { location, access } => {
+                self.make(location, NewEntry::Directory, *access)
+            }
+            ReplicatedChange::MakeNode { location, kind, access } => {
+                self.make(location, node(*kind), *access)
+            }
+            ReplicatedChange::Symlink { location, target, uid, gid } => {
+                let access = AccessRights { mode: 0o777, uid: *uid, gid: *gid };
+                self.make(location, NewEntry::Symlink(target), access)
+            }
+            ReplicatedChange::Unlink { location } => {
+                let (dir, name) = self.places.parent(location)?;
+                unless_missing(dir.unlink(name))
+            }
+            ReplicatedChange::RemoveDirectory { location } => self.remove(location).map(drop),
+            ReplicatedChange::Rename { from, to, mode } => self.rename(from, to, *mode),
+            ReplicatedChange::Link { from, to } => self.link(from, to),
+            ReplicatedChange::SetMode { target, .. }
+            | ReplicatedChange::SetOwner { target, .. }
+            | ReplicatedChange::SetTimes { target, .. }
+            | ReplicatedChange::SetXattr { target, .. }
+            | ReplicatedChange::RemoveXattr { target, .. } => match target {
+                AttributeTarget::Id(id) => {
+                    self.with_file(*id, |file| attributes::set((file, ITSELF), change))
+                }
+                AttributeTarget::Path(place) => {
+                    let (dir, name) = self.places.entry(place)?;
+                    attributes::set((&*dir, name), change)
+                }
+            },
+            ReplicatedChange::Sync { .. } => Ok(()),
+        }
+    }
+
+    /// Whether a change concerns an excluded place: the source sends those changes too.
+    fn leaves_alone(&self, change: &ReplicatedChange) -> bool {
+        let places = &self.places;
+        let is_directory = |place: &Location| match change {
+            ReplicatedChange::MakeDirectory { .. }
+            | ReplicatedChange::RemoveDirectory { .. }
+            | ReplicatedChange::Temporary { .. } => true,
+            ReplicatedChange::Rename { from, .. } => places.is_directory(from) == Some(true),
+            ReplicatedChange::Open { .. }
+            | ReplicatedChange::Create { .. }
+            | ReplicatedChange::LinkOpen { .. }
+            | ReplicatedChange::MakeNode { .. }
+            | ReplicatedChange::Symlink { .. }
+            | ReplicatedChange::Unlink { .. }
+            | ReplicatedChange::Link { .. } => false,
+            _ => places.is_directory(place) == Some(true),
+        };
+        let mut named = change.locations().into_iter().flatten();
+        named.any(|place| places.excludes_as(place, || is_directory(place)))
+    }
+
+    /// Binds a file of the replicated directory number `root`.
+    fn bind(&mut self, id: FileId, file: Handle, root: u8) -> io::Result<()> {
+        self.unbind(id);
+        self.files.insert(id, file);
+        if self.files.len() > self.open_max {
+            self.stash_unnamed(root)?;
+        }
+        Ok(())
+    }
+
+    fn unbind(&mut self, id: FileId) {
+        self.files.remove(&id);
+        if let Some(root) = self.stashed.remove(&id)
+            && let Ok(root) = self.places.root(root)
+        {
+            root.drop_stashed(Some(id.0));
+        }
+    }
+
+    /// Closes every file of one replicated directory that has no name. A file that can still get a
+    /// name is stashed; nobody can reach the others any more.
+    fn stash_unnamed(&mut self, root: u8) -> io::Result<()> {
+        let top = self.places.root(root)?;
+        let device = top.status(ITSELF)?.identity.device;
+        for (id, file) in std::mem::take(&mut self.files) {
+            let status = file.status(ITSELF)?;
+            if status.links > 0 || status.identity.device != device {
+                self.files.insert(id, file);
+                continue;
+            }
+            match top.stash(&*file, id.0) {
+                Ok(()) => drop(self.stashed.insert(id, root)),
+                Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+                    self.files.insert(id, file);
+                }
+                failed => unless_missing(failed)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn with_file(
+        &self,
+        id: FileId,
+        act: impl FnOnce(&dyn FileHandle) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.file(id)?.map_or(Ok(()), |file| act(&*file))
+    }
+
+    fn open(&mut self, id: FileId, location: &Location) -> io::Result<()> {
+        self.unbind(id);
+        let file = regular(self.places.open(location, OpenFor::Writing))?;
+        file.map_or(Ok(()), |file| self.bind(id, file, location.root))
+    }
+
+    fn create(&mut self, location: &Location, id: FileId, access: AccessRights) -> io::Result<()> {
+        let (dir, name) = self.places.parent(location)?;
+        let file = match dir.create(name, access.mode & 0o777) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                match regular(dir.open(name, OpenFor::Writing)) {
+                    Ok(Some(file)) => file,
+                    _ => {
+                        self.clear_name(location)?;
+                        dir.create(name, access.mode & 0o777)?
+                    }
+                }
+            }
+            made => made?,
+        };
+        set_access(&*file, access)?;
+        self.bind(id, file, location.root)
+    }
+
+    /// Makes an entry that has no content of its own, or accepts an equal one.
+    fn make(
+        &mut self,
+        location: &Location,
+        entry: NewEntry<'_>,
+        access: AccessRights,
+    ) -> io::Result<()> {
+        let (dir, name) = self.places.parent(location)?;
+        if let Err(error) = dir.make(name, entry) {
+            if error.kind() != ErrorKind::AlreadyExists {
+                return Err(error);
+            }
+            match (entry, dir.status(name)?.kind) {
+                // A removed directory stays here if it holds excluded files.
+                (NewEntry::Directory, InodeKind::Directory) => attributes::renew((&*dir, name))?,
+                (NewEntry::Symlink(target), InodeKind::Symlink)
+                    if dir.read_link(name)? == target => {}
+                (NewEntry::Node(kind, _), there) if kind == there => {}
+                _ => {
+                    self.clear_name(location)?;
+                    dir.make(name, entry)?;
+                }
+            }
+        }
+        dir.set_owner(name, Some(access.uid), Some(access.gid))?;
+        match entry {
+            NewEntry::Symlink(_) => Ok(()),
+            NewEntry::Directory | NewEntry::Node(..) => dir.set_mode(name, access.mode),
+        }
+    }
+
+    /// Returns whether the entry is gone.
+    fn remove(&mut self, location: &Location) -> io::Result<bool> {
+        let (dir, name) = self.places.parent(location)?;
+        self.places.forget_parents();
+        removal::remove(&self.places, &*dir, name, location)
+    }
+
+    /// Makes room for another entry.
+    fn clear_name(&mut self, location: &Location) -> io::Result<()> {
+        if self.remove(location)? { Ok(()) } else { Err(ErrorKind::DirectoryNotEmpty.into()) }
+    }
+
+    fn rename(&mut self, from: &Location, to: &Location, mode: RenameMode) -> io::Result<()> {
+        use ErrorKind::{DirectoryNotEmpty, IsADirectory, NotADirectory};
+        let (from_dir, from_name) = self.places.parent(from)?;
+        let (to_dir, to_name) = self.places.parent(to)?;
+        // If the source had no entry with the new name, one that is here is left over.
+        let mode = if mode == RenameMode::NoReplace { RenameMode::Replace } else { mode };
+        let rename = || from_dir.rename(from_name, (&*to_dir, to_name), mode);
+        let done = match rename() {
+            Err(error)
+                if [DirectoryNotEmpty, IsADirectory, NotADirectory].contains(&error.kind()) =>
+            {
+                self.clear_name(to)?;
+                rename()
+            }
+            other => unless_missing(other),
+        };
+        self.places.forget_parents();
+        done
+    }
+
+    fn link(&mut self, from: &Location, to: &Location) -> io::Result<()> {
+        let (dir, name) = self.places.parent(from)?;
+        if found(dir.status(name))?.is_none() {
+            return Ok(());
+        }
+        self.give_name((&*dir, name), to)
+    }
+
+    fn link_open(&mut self, id: FileId, location: &Location) -> io::Result<()> {
+        let Some(file) = self.file(id)? else { return Ok(()) };
+        let own = file.status(ITSELF)?.identity;
+        if self.places.status(location)?.is_some_and(|there| there.identity == own) {
+            // Done before. It must not be repeated: a file whose last name was removed cannot get
+            // another one.
+            return Ok(());
+        }
+        self.give_name((&*file, ITSELF), location)?;
+        if self.stashed.contains_key(&id) && self.files.len() < self.open_max {
+            self.unbind(id);
+            self.files.insert(id, file);
+        }
+        Ok(())
+    }
+
+    /// Links to a name, replacing what has it.
+    fn give_name(&mut self, (from, entry): EntryOf<'_>, location: &Location) -> io::Result<()> {
+        let (dir, name) = self.places.parent(location)?;
+        match from.link(entry, (&*dir, name)) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                self.clear_name(location)?;
+                from.link(entry, (&*dir, name))
+            }
+            other => other,
+        }
+    }
+}
+
+const fn node(kind: NodeKind) -> NewEntry<'static> {
+    match kind {
+        NodeKind::File => NewEntry::Node(InodeKind::File, 0),
+        NodeKind::Fifo => NewEntry::Node(InodeKind::Fifo, 0),
+        NodeKind::Socket => NewEntry::Node(InodeKind::Socket, 0),
+        NodeKind::CharacterDevice(number) => NewEntry::Node(InodeKind::CharacterDevice, number),
+        NodeKind::BlockDevice(number) => NewEntry::Node(InodeKind::BlockDevice, number),
+    }
+}
+
+/// `None` if there is no regular file.
+fn regular(opened: io::Result<Handle>) -> io::Result<Option<Handle>> {
+    let Some(file) = found(opened)? else { return Ok(None) };
+    Ok((file.status(ITSELF)?.kind == InodeKind::File).then_some(file))
+}
+
+fn unless_missing(done: io::Result<()>) -> io::Result<()> {
+    done.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+fn set_access(file: &dyn FileHandle, access: AccessRights) -> io::Result<()> {
+    let have = file.status(ITSELF)?.attributes;
+    if (have.uid, have.gid) != (access.uid, access.gid) {
+        file.set_owner(ITSELF, Some(access.uid), Some(access.gid))?;
+    } else if have.mode == access.mode {
+        return Ok(());
+    }
+    file.set_mode(ITSELF, access.mode)
+}
+
+/// The change in a few words, for an error's text.
+fn describe(change: &ReplicatedChange) -> String {
+    let [first, second] = change.locations();
+    let text = format!("{change:?}");
+    let verb = text.split([' ', '{', '(']).next().unwrap_or("change").to_owned();
+    match (first, second) {
+        (Some(one), Some(two)) => format!("{verb} {one} -> {two}"),
+        (Some(one), None) => format!("{verb} {one}"),
+        _ => text.chars().take(120).collect(),
+    }
+}

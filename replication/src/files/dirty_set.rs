@@ -1,0 +1,345 @@
+//! The dirty set: which parts of the local copy may differ from the peer's, kept durable in the
+//! write-intent log.
+//!
+//! The source's machine knows dirty regions as numbers, called marks; here they stand for
+//! [`MarkedItem`]s. Clearing is lazy: a mark that is cleared here and not yet in the log costs a
+//! comparison after a crash, nothing else. When even a snapshot does not fit, the log holds one
+//! record that stands for everything.
+//!
+//! Hints ride along: renames and links that the peer has not carried out. They save copying;
+//! nothing depends on them. The log also knows for which directories its marks were made: they name
+//! them by position.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt::Debug,
+    io,
+};
+
+use havre_core::replication::{
+    intent::MarkId,
+    item::{MarkedItem, ResyncStep},
+};
+
+/// Hints kept at most; without them renamed directories are copied.
+const HINTS_MAX: usize = 1_024;
+/// Cleared marks still in the log after which a snapshot is written.
+const STALE_MAX: usize = 2_048;
+
+const TAG_EVERYTHING: u8 = 0;
+const TAG_ITEM: u8 = 1;
+/// A release that does not know records of this kind skips them. An empty one voids the hints
+/// before it.
+const TAG_HINT: u8 = 2;
+/// Follows [`TAG_HINT`] before a [`ReplicationScope`]; no encoded step begins with this byte.
+const SCOPE: u8 = 0xff;
+/// The same before the note of [`DirtySet::known`].
+const KNOWN: u8 = 0xfe;
+/// Follows [`TAG_HINT`] alone, while [`DirtySet::is_rescoped`] holds.
+const RESCOPED: u8 = 0xfd;
+
+/// Digest of what is replicated.
+pub type ReplicationScope = [u8; 16];
+
+/// Why records could not be appended. What was durable before stays durable.
+#[derive(Debug, thiserror::Error)]
+pub enum AppendError {
+    /// The log has no room: write a snapshot with [`IntentLog::replace`].
+    #[error("the intent log is full")]
+    Full,
+    /// The operating system refused; whether the records are durable is unknown.
+    #[error("intent log: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// Where the records of the write-intent log are stored. They are durable when a call succeeds.
+pub trait IntentLog: Debug + Send {
+    fn append(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError>;
+    /// Replaces all records at once.
+    fn replace(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError>;
+}
+
+/// The marks of one module on this node.
+#[derive(Debug)]
+pub struct DirtySet {
+    log: Box<dyn IntentLog>,
+    ids: HashMap<MarkedItem, MarkId>,
+    items: HashMap<MarkId, MarkedItem>,
+    /// Marks in the log, except those that are cleared here and would come back after a crash.
+    marked: BTreeMap<MarkId, ()>,
+    everything: bool,
+    hints: Vec<ResyncStep>,
+    hints_logged: usize,
+    /// What the marks were made for; `None`: the log does not say.
+    scope: Option<ReplicationScope>,
+    is_rescoped: bool,
+    /// What was known of the directories when the last data path ended, until later changes have
+    /// been searched for.
+    known: Option<Vec<u8>>,
+    stale: usize,
+    /// The log may hold less than is marked here.
+    unsure: bool,
+    next: u64,
+}
+
+impl DirtySet {
+    /// Takes over what was read from a log. If that is `rotten`, everything is marked.
+    pub fn recovered(
+        log: Box<dyn IntentLog>,
+        records: &[Vec<u8>],
+        mut rotten: bool,
+    ) -> io::Result<Self> {
+        let mut table = Self {
+            log,
+            ids: HashMap::new(),
+            items: HashMap::new(),
+            marked: BTreeMap::new(),
+            everything: false,
+            hints: Vec::new(),
+            hints_logged: 0,
+            scope: None,
+            is_rescoped: false,
+            known: None,
+            stale: 0,
+            unsure: false,
+            next: 0,
+        };
+        for record in records {
+            match record.split_first() {
+                Some((&TAG_EVERYTHING, [])) => table.everything = true,
+                Some((&TAG_ITEM, bytes)) => match MarkedItem::decode(bytes) {
+                    Ok(item) => {
+                        let id = table.id(item);
+                        table.marked.insert(id, ());
+                    }
+                    Err(_) => rotten = true,
+                },
+                Some((&TAG_HINT, [])) => table.hints.clear(),
+                Some((&TAG_HINT, [SCOPE, scope @ ..])) => table.scope = scope.try_into().ok(),
+                Some((&TAG_HINT, [RESCOPED])) => table.is_rescoped = true,
+                Some((&TAG_HINT, [KNOWN, known @ ..])) => table.known = Some(known.to_vec()),
+                Some((&TAG_HINT, bytes)) => {
+                    if let Ok(hint) = ResyncStep::decode(bytes) {
+                        table.hint(hint);
+                    }
+                }
+                _ => rotten = true,
+            }
+        }
+        table.hints_logged = table.hints.len();
+        if rotten {
+            tracing::error!("the intent log is damaged: the whole copy will be compared");
+            table.everything = true;
+            table.snapshot().map_err(io::Error::other)?;
+        }
+        Ok(table)
+    }
+
+    /// Says what is replicated. If the marks were made for something else, everything is marked.
+    pub fn set_scope(&mut self, scope: ReplicationScope) -> Result<(), String> {
+        match self.scope.replace(scope) {
+            Some(known) if known == scope => return Ok(()),
+            Some(_) => {
+                tracing::info!("other directories are replicated: the whole copy will be compared");
+                self.ids.clear();
+                self.items.clear();
+                self.marked.clear();
+                self.hints.clear();
+                self.known = None;
+                self.everything = true;
+                self.is_rescoped = true;
+            }
+            None => {}
+        }
+        self.rewrite()
+    }
+
+    /// Whether the scope has changed since this node last took a role.
+    pub const fn is_rescoped(&self) -> bool {
+        self.is_rescoped
+    }
+
+    /// Notes durably that the change of scope has been dealt with.
+    pub fn forget_rescoping(&mut self) -> Result<(), String> {
+        if std::mem::take(&mut self.is_rescoped) { self.rewrite() } else { Ok(()) }
+    }
+
+    /// What was known when a data path ended, if nobody has looked for later changes since.
+    pub fn known(&self) -> Option<&[u8]> {
+        self.known.as_deref()
+    }
+
+    /// Writes that down together with every mark; `None`: there is nothing to search for.
+    pub fn set_known(&mut self, known: Option<Vec<u8>>) -> Result<(), String> {
+        self.known = known;
+        self.rewrite()
+    }
+
+    /// Every mark in the log, [`MarkId::EVERYTHING`] among them if the whole copy is marked.
+    pub fn marks(&self) -> Vec<MarkId> {
+        let everything = self.everything.then_some(MarkId::EVERYTHING);
+        self.marked.keys().copied().chain(everything).collect()
+    }
+
+    /// The number that stands for `item`, a new one if it has none.
+    pub fn id(&mut self, item: MarkedItem) -> MarkId {
+        if let Some(id) = self.ids.get(&item) {
+            return *id;
+        }
+        let id = MarkId(self.next);
+        self.next += 1;
+        self.items.insert(id, item.clone());
+        self.ids.insert(item, id);
+        id
+    }
+
+    pub fn item(&self, id: MarkId) -> Option<&MarkedItem> {
+        self.items.get(&id)
+    }
+
+    /// Whether `item` is marked durably.
+    pub fn is_marked(&self, item: &MarkedItem) -> bool {
+        self.ids.get(item).is_some_and(|id| self.marked.contains_key(id))
+    }
+
+    /// Whether `item` is marked or about to be.
+    pub fn knows(&self, item: &MarkedItem) -> bool {
+        self.ids.contains_key(item)
+    }
+
+    /// Whether the whole copy is marked.
+    pub const fn is_everything(&self) -> bool {
+        self.everything
+    }
+
+    /// Remembers a rename or link.
+    pub fn hint(&mut self, hint: ResyncStep) {
+        if self.hints.len() < HINTS_MAX {
+            self.hints.push(hint);
+        }
+    }
+
+    /// What to try before anything is copied.
+    pub fn hints(&self) -> Vec<ResyncStep> {
+        self.hints.clone()
+    }
+
+    /// Makes marks durable.
+    ///
+    /// Fails if the log cannot be written; then nothing may change that is not marked already.
+    pub fn persist(&mut self, marks: &[MarkId]) -> Result<(), String> {
+        let everything = marks.contains(&MarkId::EVERYTHING);
+        let mut records = Vec::with_capacity(marks.len());
+        for id in marks {
+            if let Some(item) = self.items.get(id)
+                && self.marked.insert(*id, ()).is_none()
+            {
+                records.push(tagged(TAG_ITEM, &item.encode()));
+            }
+        }
+        if everything && !self.everything {
+            self.everything = true;
+            records.push(vec![TAG_EVERYTHING]);
+        }
+        for hint in &self.hints[self.hints_logged..] {
+            records.push(tagged(TAG_HINT, &hint.encode()));
+        }
+        let appended = if self.unsure { Err(AppendError::Full) } else { self.log.append(&records) };
+        let written = match appended {
+            Err(AppendError::Full) => self.snapshot(),
+            other => other,
+        };
+        self.unsure = written.is_err();
+        written.map_err(|error| error.to_string())?;
+        self.hints_logged = self.hints.len();
+        Ok(())
+    }
+
+    /// Writes the whole log anew, because what was read from it may be in a cache only.
+    pub fn rewrite(&mut self) -> Result<(), String> {
+        self.snapshot().map_err(|error| error.to_string())
+    }
+
+    /// Clears marks: here at once, in the log later.
+    pub fn clear(&mut self, marks: &[MarkId]) {
+        self.clear_beyond(marks, STALE_MAX);
+    }
+
+    /// Clears marks in the log too, so that a crash does not bring them back.
+    pub fn clear_now(&mut self, marks: &[MarkId]) {
+        self.clear_beyond(marks, 0);
+    }
+
+    fn clear_beyond(&mut self, marks: &[MarkId], stale_max: usize) {
+        for id in marks {
+            if self.marked.remove(id).is_some() {
+                self.stale += 1;
+            }
+            if *id == MarkId::EVERYTHING && self.everything {
+                self.everything = false;
+                self.stale += 1;
+            }
+            if let Some(item) = self.items.remove(id) {
+                self.ids.remove(&item);
+            }
+        }
+        let empty = self.marked.is_empty() && !self.everything;
+        if !marks.is_empty() {
+            self.void_hints();
+        }
+        if self.stale > 0 && (empty || self.stale > stale_max) {
+            // Failing costs nothing: the old records stand.
+            if let Err(error) = self.snapshot() {
+                tracing::warn!(%error, "the intent log cannot be compacted");
+            }
+        }
+    }
+
+    /// Forgets renames and links: the peer has performed some of them and changed further since.
+    pub fn void_hints(&mut self) {
+        self.hints.clear();
+        if std::mem::take(&mut self.hints_logged) > 0 && !self.unsure {
+            self.unsure = self.log.append(&[vec![TAG_HINT]]).is_err();
+        }
+    }
+
+    /// Takes every mark out, durably: the peer holds them.
+    pub fn clear_all(&mut self) {
+        let marks = self.marks();
+        self.clear(&marks);
+    }
+
+    fn snapshot(&mut self) -> Result<(), AppendError> {
+        let mut records: Vec<Vec<u8>> = Vec::with_capacity(self.marked.len() + 2);
+        records.extend(self.scope.map(|scope| [&[TAG_HINT, SCOPE], &scope[..]].concat()));
+        records.extend(self.known.as_ref().map(|known| [&[TAG_HINT, KNOWN], &known[..]].concat()));
+        records.extend(self.is_rescoped.then(|| vec![TAG_HINT, RESCOPED]));
+        let scopes = records.len();
+        if self.everything {
+            records.push(vec![TAG_EVERYTHING]);
+        }
+        let items = self.marked.keys().filter_map(|id| self.items.get(id));
+        records.extend(items.map(|item| tagged(TAG_ITEM, &item.encode())));
+        records.extend(self.hints.iter().map(|hint| tagged(TAG_HINT, &hint.encode())));
+        match self.log.replace(&records) {
+            Err(AppendError::Full) => {
+                // In the log only: here the marks are still known and cleared one by one.
+                self.hints.clear();
+                records.truncate(scopes);
+                records.push(vec![TAG_EVERYTHING]);
+                self.log.replace(&records)?;
+            }
+            other => other?,
+        }
+        self.hints_logged = self.hints.len();
+        self.stale = 0;
+        Ok(())
+    }
+}
+
+fn tagged(tag: u8, bytes: &[u8]) -> Vec<u8> {
+    let mut record = Vec::with_capacity(1 + bytes.len());
+    record.push(tag);
+    record.extend_from_slice(bytes);
+    record
+}

@@ -1,0 +1,198 @@
+//! Turns an operation of the application into the changes that the secondary gets: files are bound
+//! before their first use, and a rename at the edge of an exclusion becomes what it means there.
+
+use std::collections::HashMap;
+
+use havre_core::replication::{
+    record::{AttributeTarget, FileId, FileTime, Location, ReplicatedChange},
+    source::RequestTicket,
+};
+
+use super::{
+    bindings::{BoundFiles, CrossingCount, global, map_ids},
+    crossing::{self, Crossing, crosses},
+    directories::ReplicatedDirectories,
+    operation::{ApplicationFiles, FileOperation},
+};
+
+/// Knows which files the secondary holds open in the present stream.
+#[derive(Debug, Default)]
+pub struct ChangeEncoder {
+    bound: BoundFiles,
+    /// What must be shipped with a change that is being applied, as it was before that.
+    prefixes: HashMap<RequestTicket, ShippedContext>,
+}
+
+#[derive(Debug, Default)]
+struct ShippedContext {
+    opens: Vec<ReplicatedChange>,
+    /// The count of crossed names when the change was submitted.
+    names: CrossingCount,
+    /// Shipped in place of the change.
+    instead: Option<Crossing>,
+    /// Follows the change.
+    times: Option<ReplicatedChange>,
+    /// The file that loses its last name by this change.
+    orphan: Option<FileId>,
+    /// The change names a file that the target cannot have.
+    impossible: bool,
+}
+
+/// What is shipped of one operation.
+#[derive(Debug)]
+pub struct EncodedOperation {
+    pub changes: Vec<u8>,
+    /// Takes the place of the operation's own payload.
+    pub payload: Option<Vec<u8>>,
+    /// These changes do not make the copies equal: the stream must end, and a resync must follow.
+    pub needs_resync: bool,
+}
+
+impl ChangeEncoder {
+    /// Notes, before an operation is applied, where the files are that it names.
+    pub fn before(
+        &mut self,
+        ticket: RequestTicket,
+        operation: FileOperation<'_>,
+        files: &mut dyn ApplicationFiles,
+        places: &ReplicatedDirectories,
+    ) {
+        let mut prefix = ShippedContext { names: self.bound.names(), ..ShippedContext::default() };
+        let (root, last) = (operation.root, operation.last_name_of);
+        prefix.orphan = last.map(|id| global(root, id));
+        for id in operation
+            .changes
+            .iter()
+            .flat_map(|change| change.ids().into_iter().flatten())
+            .chain(last)
+        {
+            let name = global(root, id);
+            if self.bound.contains(name) {
+                continue;
+            }
+            match files.location(id) {
+                Some(location) => prefix.opens.push(ReplicatedChange::Open { id: name, location }),
+                None => prefix.impossible = true,
+            }
+        }
+        let links = |change: &ReplicatedChange| matches!(change, ReplicatedChange::LinkOpen { .. });
+        prefix.impossible &= operation.changes.iter().any(links);
+        let excluded = |place: &Location| places.excludes_as(place, || false);
+        let arrives = |change: &ReplicatedChange| match change {
+            ReplicatedChange::Link { from, to } => excluded(from) && !excluded(to),
+            _ => false,
+        };
+        prefix.impossible |= operation.changes.iter().any(arrives);
+        if !prefix.opens.is_empty() || prefix.orphan.is_some() || prefix.impossible {
+            self.prefixes.insert(ticket, prefix);
+        }
+    }
+
+    /// Notes, after an operation was applied, which modification time the file has got by it: the
+    /// kernel tells only of those that it keeps itself.
+    pub fn after(&mut self, ticket: RequestTicket, root: u8, id: FileId, modified: FileTime) {
+        let target = AttributeTarget::Id(global(root, id));
+        let times = ReplicatedChange::SetTimes { target, accessed: None, modified: Some(modified) };
+        self.prefixes.entry(ticket).or_default().times = Some(times);
+    }
+
+    /// Finds, after an operation was applied, what is shipped of a rename between what is
+    /// replicated and what is not.
+    pub fn cross(
+        &mut self,
+        ticket: RequestTicket,
+        changes: &[ReplicatedChange],
+        places: &ReplicatedDirectories,
+    ) {
+        let renamed =
+            |change: &&ReplicatedChange| matches!(change, ReplicatedChange::Rename { .. });
+        let Some(rename) = changes.iter().find(renamed) else { return };
+        if !crosses(places, rename) {
+            return;
+        }
+        self.bound.names_crossed();
+        let prefix = self.prefixes.entry(ticket).or_default();
+        match crossing::of(places, rename) {
+            Some(mut crossing) => {
+                let others = changes.iter().filter(|change| !renamed(change));
+                crossing.changes.extend(others.cloned());
+                prefix.instead = Some(crossing);
+            }
+            None => prefix.impossible = true,
+        }
+    }
+
+    /// The operation changed nothing.
+    pub fn forget(&mut self, ticket: RequestTicket) {
+        self.prefixes.remove(&ticket);
+    }
+
+    /// A file is not used any more.
+    pub fn closed(&mut self, id: FileId) {
+        self.bound.close(id);
+    }
+
+    /// Forgets the stream: nothing is bound in the next one.
+    pub fn discard(&mut self) {
+        self.bound.clear();
+        self.prefixes.clear();
+    }
+
+    /// Encodes the changes that an operation has made.
+    pub fn encode(
+        &mut self,
+        ticket: RequestTicket,
+        root: u8,
+        changes: &[ReplicatedChange],
+    ) -> EncodedOperation {
+        let mut prefix = self.prefixes.remove(&ticket).unwrap_or_default();
+        let crossing = prefix.instead.take();
+        let own = if crossing.is_some() { &[] } else { changes };
+        let mut changes = self.encode_bound(&prefix, root, own);
+        crossing.iter().flat_map(|it| &it.changes).for_each(|change| change.encode(&mut changes));
+        let payload = crossing.map(|crossing| crossing.payload);
+        EncodedOperation { changes, payload, needs_resync: prefix.impossible }
+    }
+
+    /// Encodes the changes of one operation, with what must precede them.
+    fn encode_bound(
+        &mut self,
+        prefix: &ShippedContext,
+        root: u8,
+        changes: &[ReplicatedChange],
+    ) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(128);
+        for id in self.bound.take_closing() {
+            ReplicatedChange::Close { id }.encode(&mut bytes);
+        }
+        for open in &prefix.opens {
+            if let ReplicatedChange::Open { id, .. } = open {
+                self.bound.bind(*id, prefix.names);
+            }
+            open.encode(&mut bytes);
+        }
+        for change in changes {
+            let mut change = change.clone();
+            map_ids(&mut change, |id| global(root, id));
+            if let ReplicatedChange::Create { id, .. } | ReplicatedChange::Temporary { id, .. } =
+                &change
+            {
+                self.bound.bind(*id, prefix.names);
+                if matches!(change, ReplicatedChange::Temporary { .. }) {
+                    self.bound.keep(*id);
+                }
+            }
+            for id in change.ids().into_iter().flatten() {
+                self.bound.used(id);
+            }
+            change.encode(&mut bytes);
+        }
+        if let Some(times) = &prefix.times {
+            times.encode(&mut bytes);
+        }
+        if let Some(orphan) = prefix.orphan {
+            self.bound.keep(orphan);
+        }
+        bytes
+    }
+}

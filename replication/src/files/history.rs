@@ -1,0 +1,165 @@
+//! What a source knows of its marks beyond the mark log: when the last change under each was made,
+//! and which pages of a region changed. It saves comparing and copying twice; it is in memory
+//! only, and without it everything under a mark is compared.
+//!
+//! The pages of a region are known while every difference that its mark stands for was made by this
+//! data path and kept from the target. What was shipped has most likely arrived, so comparing it is
+//! cheaper than sending it again. See docs/adr/0015-known-pages-are-sent.md.
+
+use std::{
+    collections::HashMap,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use havre_core::replication::{intent::MarkId, item::MarkedItem};
+
+use super::geometry::{FileGeometry, PAGES_MAX as PAGES};
+
+#[cfg(test)]
+mod tests;
+
+/// Marks from which on the pages of further regions are not noted: 512 GiB, in 24 MiB of memory.
+const REGIONS_MAX: usize = 1 << 17;
+
+/// Number of a change among those of one data path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct ChangeCount(u64);
+
+/// Counts changes when they have been made: who reads it and then a file has seen them.
+#[derive(Debug, Clone, Default)]
+pub struct ChangeCounter(Arc<AtomicU64>);
+
+impl ChangeCounter {
+    pub(super) fn now(&self) -> ChangeCount {
+        ChangeCount(self.0.load(Ordering::Acquire))
+    }
+
+    fn count(&self) -> ChangeCount {
+        ChangeCount(self.0.fetch_add(1, Ordering::AcqRel) + 1)
+    }
+}
+
+/// Pages of one region.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ChangedPages(Box<[u64; PAGES as usize / 64]>);
+
+impl ChangedPages {
+    /// Adds the pages that these bytes touch, counted from the start of the region.
+    pub(super) fn add(&mut self, geometry: FileGeometry, bytes: Range<u64>) {
+        let (end, page_bytes) = (bytes.end.min(geometry.region_bytes), geometry.page_bytes());
+        for page in bytes.start / page_bytes..end.div_ceil(page_bytes) {
+            self.0[page as usize / 64] |= 1 << (page % 64);
+        }
+    }
+
+    /// Their bytes, neighbours together, counted from the start of the region.
+    pub(super) fn runs(&self, geometry: FileGeometry) -> impl Iterator<Item = Range<u64>> {
+        let has = |page: &u64| self.0[*page as usize / 64] & 1 << (page % 64) != 0;
+        let mut end = 0;
+        std::iter::from_fn(move || {
+            let start = (end..PAGES).find(has)?;
+            end = (start..PAGES).find(|page| !has(page)).unwrap_or(PAGES);
+            Some(start * geometry.page_bytes()..end * geometry.page_bytes())
+        })
+    }
+}
+
+/// An item to copy, with what is known of it.
+#[derive(Debug, Clone)]
+pub struct CopyOrder {
+    pub item: MarkedItem,
+    /// The last change under it.
+    pub changed: ChangeCount,
+    /// All that differs in a region; `None`: it must be compared.
+    pub pages: Option<ChangedPages>,
+}
+
+impl From<MarkedItem> for CopyOrder {
+    /// An item that is compared, whatever was copied before.
+    fn from(item: MarkedItem) -> Self {
+        Self { item, changed: ChangeCount(u64::MAX), pages: None }
+    }
+}
+
+#[derive(Debug, Default)]
+struct MarkHistory {
+    changed: ChangeCount,
+    pages: Option<ChangedPages>,
+    /// `pages` are those since a copy began, and are all only if that copy arrives.
+    relies_on_copy: bool,
+}
+
+/// The changes under each mark. A mark that is not here was last changed before any copy began.
+#[derive(Debug, Default)]
+pub struct MarkedChanges {
+    geometry: FileGeometry,
+    counter: ChangeCounter,
+    marks: HashMap<MarkId, MarkHistory>,
+}
+
+impl MarkedChanges {
+    pub fn new(geometry: FileGeometry) -> Self {
+        Self { geometry, ..Self::default() }
+    }
+
+    pub fn counter(&self) -> ChangeCounter {
+        self.counter.clone()
+    }
+
+    fn no_pages(&self, item: &MarkedItem) -> Option<ChangedPages> {
+        let is_region = matches!(item, MarkedItem::Region { .. });
+        (is_region && self.marks.len() < REGIONS_MAX).then(ChangedPages::default)
+    }
+
+    /// A change is about to bring a mark that is not set: nothing differs on its account yet.
+    pub fn begin(&mut self, mark: MarkId, item: &MarkedItem) {
+        let pages = self.no_pages(item);
+        self.marks.entry(mark).or_insert(MarkHistory { pages, ..MarkHistory::default() });
+    }
+
+    /// A change was made that is not shipped. `bytes`: of the file, if its content changed.
+    pub fn changed(&mut self, mark: MarkId, item: &MarkedItem, bytes: Option<&Range<u64>>) {
+        let history = self.marks.entry(mark).or_default();
+        history.changed = self.counter.count();
+        if let (Some(pages), MarkedItem::Region { index, .. }, Some(bytes)) =
+            (&mut history.pages, item, bytes)
+        {
+            let start = u64::from(*index) * self.geometry.region_bytes;
+            pages.add(
+                self.geometry,
+                bytes.start.saturating_sub(start)..bytes.end.saturating_sub(start),
+            );
+        }
+    }
+
+    /// Anything may differ under a mark as of now, whatever was copied so far.
+    pub fn doubt(&mut self, mark: MarkId) {
+        let changed = self.counter.count();
+        self.marks.insert(mark, MarkHistory { changed, ..MarkHistory::default() });
+    }
+
+    /// A mark was cleared, or a change under it was shipped, or the target has named it.
+    pub fn forget(&mut self, mark: MarkId) {
+        if !self.marks.is_empty() {
+            self.marks.remove(&mark);
+        }
+    }
+
+    /// The copy of an item begins; changes are noted anew.
+    pub fn take(&mut self, mark: MarkId, item: MarkedItem) -> CopyOrder {
+        let none = self.no_pages(&item);
+        let history = self.marks.entry(mark).or_default();
+        history.relies_on_copy = true;
+        let pages = std::mem::replace(&mut history.pages, none);
+        CopyOrder { item, changed: history.changed, pages }
+    }
+
+    /// What was sent may not have arrived.
+    pub fn discard(&mut self) {
+        self.marks.retain(|_, history| !history.relies_on_copy);
+    }
+}

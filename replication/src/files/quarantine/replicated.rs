@@ -1,0 +1,50 @@
+//! Remembers which files a resync has created or found equal. Those are replicated data, so a later
+//! pass or a later attempt may overwrite them without quarantining them.
+//!
+//! The list is appended to a file that is never synced. If a power cut loses its end, some
+//! replicated files are quarantined needlessly, but no other file is ever taken for one of them.
+
+use std::{collections::HashSet, fmt::Debug, io::Write};
+
+use crate::fs::FileIdentity;
+
+/// Files that are remembered; further ones are quarantined if they change during the resync.
+const FILES_MAX: usize = 10_000_000;
+
+/// Where the list is appended to.
+pub trait ReplicatedList: Write + Debug + Send {}
+impl<T: Write + Debug + Send> ReplicatedList for T {}
+
+/// The default list is empty and is kept in memory only.
+#[derive(Debug, Default)]
+pub struct ReplicatedFiles {
+    known: HashSet<FileIdentity>,
+    list: Option<Box<dyn ReplicatedList>>,
+}
+
+impl ReplicatedFiles {
+    /// The length of one entry of the list.
+    pub const ENTRY_BYTES: usize = 24;
+
+    /// Takes what earlier attempts noted, and where further entries go.
+    pub fn new(noted: &[u8], list: Option<Box<dyn ReplicatedList>>) -> Self {
+        let decode = |entry: &[u8; Self::ENTRY_BYTES]| {
+            let number = |at: usize| u64::from_le_bytes(entry.as_chunks().0[at]);
+            FileIdentity { device: number(0), inode: number(1), birth_ns: number(2) }
+        };
+        let known = noted.as_chunks().0.iter().map(decode).filter(|file| file.birth_ns != 0);
+        Self { known: known.collect(), list }
+    }
+
+    pub(super) fn contains(&self, file: FileIdentity) -> bool {
+        self.known.contains(&file)
+    }
+
+    pub(super) fn insert(&mut self, file: FileIdentity) {
+        // Without a time of birth, another file could get this identity later.
+        if self.known.len() < FILES_MAX && self.known.insert(file) && file.birth_ns != 0 {
+            let entry = [file.device, file.inode, file.birth_ns].map(u64::to_le_bytes);
+            self.list.take_if(|list| list.write_all(entry.as_flattened()).is_err());
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Chooses the dirty regions of an operation: the items that it may make differ from the peer.
+//!
+//! As few as possible, because a new one costs a durable append: a file made while its directory's
+//! entries are dirty needs none of its own for its first region, nor do attributes under an item
+//! that covers them. An operation on a file without a name changes nothing that could differ.
+
+use std::{collections::HashMap, iter::successors};
+
+use havre_core::replication::{
+    intent::{MARKS_PER_CHANGE_MAX, MarkSet},
+    item::{MarkedItem, ResyncStep},
+    record::{AttributeTarget, FileId, Location, RenameMode, ReplicatedChange},
+};
+
+use super::{
+    bindings::global,
+    directories::ReplicatedDirectories,
+    dirty_set::DirtySet,
+    operation::{ApplicationFiles, FileOperation, FileReference},
+};
+use crate::fs::InodeKind;
+
+/// Files remembered as made under a marked directory; more are marked by themselves.
+const MADE_MAX: usize = 65_536;
+/// Regions of one operation that are marked one by one.
+const REGIONS_FEW: u64 = 3;
+
+/// Makes the item for a place of which more must be compared than the `Entries` of its directory.
+type ItemConstructor = fn(Location) -> MarkedItem;
+
+/// Finds the items that operations change.
+#[derive(Debug, Default)]
+pub struct DirtySelection {
+    /// Files made while the entries of this directory were marked.
+    made: HashMap<FileId, Location>,
+}
+
+/// What the marks of an operation depend on.
+pub struct SelectionContext<'a> {
+    pub table: &'a mut DirtySet,
+    pub places: &'a ReplicatedDirectories,
+    /// Of the mount from which the operation comes.
+    pub files: &'a mut dyn ApplicationFiles,
+    pub root: u8,
+    /// Whether no peer is connected.
+    pub alone: bool,
+}
+
+impl DirtySelection {
+    /// The marks of an operation that has not been applied.
+    pub fn marks(
+        &mut self,
+        scene: &mut SelectionContext<'_>,
+        operation: FileOperation<'_>,
+    ) -> MarkSet {
+        let mut items: Vec<MarkedItem> = Vec::new();
+        for change in operation.changes {
+            self.add(scene, operation, change, &mut items);
+        }
+        let places = &scene.places;
+        items.retain(|item| item.place().path.is_empty() || !places.excludes(item.place()));
+        items.sort();
+        items.dedup();
+        if items.len() > MARKS_PER_CHANGE_MAX {
+            items = vec![scene.everything()];
+        }
+        let ids: Vec<_> = items.into_iter().map(|item| scene.table.id(item)).collect();
+        MarkSet::of(&ids)
+    }
+
+    /// Forgets what is remembered of a file.
+    pub fn closed(&mut self, id: FileId) {
+        self.made.remove(&id);
+    }
+
+    fn add(
+        &mut self,
+        scene: &mut SelectionContext<'_>,
+        operation: FileOperation<'_>,
+        change: &ReplicatedChange,
+        items: &mut Vec<MarkedItem>,
+    ) {
+        match change {
+            ReplicatedChange::Write { .. }
+            | ReplicatedChange::Truncate { .. }
+            | ReplicatedChange::Allocate { .. }
+            | ReplicatedChange::CopyRange { .. } => self.add_range(scene, operation, items),
+            ReplicatedChange::Create { location, id, .. } => {
+                items.extend(entries_of(location));
+                if let Some((directory, _)) = location.split()
+                    && self.made.len() < MADE_MAX
+                {
+                    self.made.insert(global(scene.root, *id), directory);
+                }
+            }
+            ReplicatedChange::LinkOpen { location, .. } => {
+                items.extend(entries_of(location));
+                items.push(MarkedItem::File { file: location.clone() });
+            }
+            ReplicatedChange::MakeDirectory { location, .. }
+            | ReplicatedChange::MakeNode { location, .. }
+            | ReplicatedChange::Symlink { location, .. }
+            | ReplicatedChange::RemoveDirectory { location } => items.extend(entries_of(location)),
+            ReplicatedChange::Unlink { location } => {
+                items.extend(entries_of(location));
+                scene.add_unnamed(operation, location, items);
+            }
+            ReplicatedChange::Rename { from, to, mode } => {
+                scene.add_renamed(operation, (from, to), *mode, items);
+            }
+            ReplicatedChange::Link { from, to } => {
+                scene.add_linked(from, to, items);
+                if let Some(file) = operation.file {
+                    self.made.remove(&global(scene.root, file.id));
+                }
+            }
+            ReplicatedChange::SetMode { target, .. }
+            | ReplicatedChange::SetOwner { target, .. }
+            | ReplicatedChange::SetTimes { target, .. } => {
+                items.extend(scene.attributes(operation, target, true));
+            }
+            ReplicatedChange::SetXattr { target, .. }
+            | ReplicatedChange::RemoveXattr { target, .. } => {
+                items.extend(scene.attributes(operation, target, false));
+            }
+            ReplicatedChange::Open { .. }
+            | ReplicatedChange::Close { .. }
+            | ReplicatedChange::Temporary { .. }
+            | ReplicatedChange::Sync { .. } => {}
+        }
+    }
+
+    fn add_range(
+        &self,
+        scene: &mut SelectionContext<'_>,
+        operation: FileOperation<'_>,
+        items: &mut Vec<MarkedItem>,
+    ) {
+        let Some(file) = operation.file else { return };
+        let Some(place) = file.location.clone() else {
+            return items.extend(scene.somewhere(file.id));
+        };
+        let range = operation.range.cloned().unwrap_or(0..u64::MAX);
+        let region_bytes = scene.places.geometry().region_bytes;
+        let first = range.start / region_bytes;
+        let last = range.end.saturating_sub(1).max(range.start) / region_bytes;
+        if last - first >= REGIONS_FEW || u32::try_from(last).is_err() {
+            items.push(MarkedItem::File { file: place });
+            return;
+        }
+        for index in first..=last {
+            let index = u32::try_from(index).unwrap_or(u32::MAX);
+            let made_in = self.made.get(&global(scene.root, file.id)).filter(|_| index == 0);
+            let covered = made_in
+                .filter(|made_in| {
+                    place.split().is_some_and(|(directory, _)| directory == **made_in)
+                })
+                .map(|directory| MarkedItem::Entries { directory: directory.clone() })
+                .filter(|entries| scene.table.is_marked(entries));
+            items.push(covered.unwrap_or(MarkedItem::Region { file: place.clone(), index }));
+        }
+    }
+}
+
+impl SelectionContext<'_> {
+    const fn everything(&self) -> MarkedItem {
+        MarkedItem::Tree { directory: Location { root: self.root, path: Vec::new() } }
+    }
+
+    /// How many names a file has.
+    fn names(&mut self, file: FileId) -> u32 {
+        self.files.links(file)
+    }
+
+    /// Marks a file whose names are unknown, if it has any.
+    fn somewhere(&mut self, file: FileId) -> Option<MarkedItem> {
+        (self.names(file) > 0).then(|| self.everything())
+    }
+
+    fn add_renamed(
+        &mut self,
+        operation: FileOperation<'_>,
+        (from, to): (&Location, &Location),
+        mode: RenameMode,
+        items: &mut Vec<MarkedItem>,
+    ) {
+        items.extend(entries_of(from));
+        items.extend(entries_of(to));
+        self.add_unnamed(operation, to, items);
+        // The old name too: whatever takes it next must be compared with what the peer still has
+        // there.
+        let mut add = |whole: ItemConstructor| items.extend([from, to].map(|at| whole(at.clone())));
+        let moved = whole(self.places, from, 1);
+        moved.into_iter().for_each(&mut add);
+        if mode == RenameMode::Exchange {
+            whole(self.places, to, 1).into_iter().for_each(add);
+        } else if self.alone && moved.is_some() {
+            // No hint for a connected peer: it performs the rename itself, and the hint would later
+            // move something newer. None for small files: copying them is cheap.
+            self.table.hint(ResyncStep::Renamed { from: from.clone(), to: to.clone() });
+        }
+    }
+
+    fn add_linked(&mut self, from: &Location, to: &Location, items: &mut Vec<MarkedItem>) {
+        // Both names are compared, so that they stay names of one file. The old one is numbered
+        // first, or the content would be copied.
+        if let Some(entries) = entries_of(from).filter(|_| !self.places.excludes(from)) {
+            self.table.id(entries.clone());
+            items.push(entries);
+        }
+        items.extend(entries_of(to));
+        items.extend(whole(self.places, from, u32::MAX).map(|whole| whole(to.clone())));
+        self.table.hint(ResyncStep::Linked { from: from.clone(), to: to.clone() });
+    }
+
+    /// Marks what may differ once a file has lost `name`. Whatever takes the name next must be
+    /// compared with what the peer still has there; and what is marked by this name gets a mark by
+    /// another one, if the file has any.
+    fn add_unnamed(
+        &self,
+        operation: FileOperation<'_>,
+        name: &Location,
+        items: &mut Vec<MarkedItem>,
+    ) {
+        let Some(file) = operation.unlinked else { return };
+        if file.size > self.places.geometry().region_bytes {
+            items.push(MarkedItem::File { file: name.clone() });
+        }
+        if !file.stays {
+            return;
+        }
+        if self.table.is_marked(&self.everything()) {
+            return items.push(self.everything());
+        }
+        let knows = |item| self.table.knows(&item);
+        let above = |place: &Location| place.split().map(|(directory, _)| directory);
+        let mut directories = successors(above(name), above).take_while(|at| !at.path.is_empty());
+        let regions = self.places.geometry().regions(file.size).max(1);
+        let content = knows(MarkedItem::File { file: name.clone() })
+            || (0..regions).any(|index| knows(MarkedItem::Region { file: name.clone(), index }));
+        let attributes = knows(MarkedItem::Attributes { at: name.clone() });
+        // After a rename of a directory, its `Tree` covers files whose own marks bear the old
+        // names.
+        let tree = directories.any(|directory| knows(MarkedItem::Tree { directory }));
+        match &file.other {
+            None => items.extend((content || attributes || tree).then(|| self.everything())),
+            Some(other) if tree => {
+                items.extend(above(other).map(|directory| MarkedItem::Tree { directory }));
+            }
+            Some(other) => {
+                items.extend(content.then(|| MarkedItem::File { file: other.clone() }));
+                items.extend(attributes.then(|| MarkedItem::Attributes { at: other.clone() }));
+            }
+        }
+    }
+
+    /// What covers the attributes of an entry: a mark that is there already, or one of its own.
+    fn attributes(
+        &mut self,
+        operation: FileOperation<'_>,
+        target: &AttributeTarget,
+        by_region: bool,
+    ) -> Option<MarkedItem> {
+        let file = operation.file;
+        let place = match (target, file) {
+            (AttributeTarget::Path(place), _) => place.clone(),
+            (AttributeTarget::Id(_), Some(FileReference { location: Some(place), .. })) => {
+                place.clone()
+            }
+            (AttributeTarget::Id(id), _) => return self.somewhere(*id),
+        };
+        // Not for a file with several names: this one may be removed, and its marks with it.
+        if let Some(entries) = entries_of(&place)
+            && self.table.is_marked(&entries)
+            && file.is_none_or(|file| self.names(file.id) < 2)
+        {
+            return Some(entries);
+        }
+        let region = MarkedItem::Region { file: place.clone(), index: 0 };
+        if by_region && self.table.is_marked(&region) {
+            return Some(region);
+        }
+        Some(MarkedItem::Attributes { at: place })
+    }
+}
+
+fn entries_of(place: &Location) -> Option<MarkedItem> {
+    place.split().map(|(directory, _)| MarkedItem::Entries { directory })
+}
+
+/// How to mark `at` if the entries of its directory do not cover it all: a directory has a tree
+/// below it, a large file more regions than the first. A file with more than `names` names has
+/// marks of its own: see [`SelectionContext::attributes`].
+fn whole(places: &ReplicatedDirectories, at: &Location, names: u32) -> Option<ItemConstructor> {
+    let status = places.status(at).ok()??;
+    match status.kind {
+        InodeKind::Directory => Some(|directory| MarkedItem::Tree { directory }),
+        InodeKind::File if status.size > places.geometry().region_bytes || status.links > names => {
+            Some(|file| MarkedItem::File { file })
+        }
+        _ => None,
+    }
+}

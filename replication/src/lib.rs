@@ -1,0 +1,20 @@
+//! The data path of replicated directories: it decides what is dirty, what is shipped, how a change
+//! is applied and what a resync copies. It makes no system call, starts no thread and reads no
+//! clock, so the simulator runs the same code as the daemon.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`fs`] | what an operating system or the simulator must supply |
+//! | [`files::directories`] | reaches places below the replicated directories; exclusions |
+//! | [`files::selection`] | chooses the dirty regions of an operation |
+//! | [`files::dirty_set`] | keeps them durable in the write-intent log |
+//! | [`files::history`] | remembers in memory what changed under each |
+//! | [`files::encoder`] | turns an operation into the changes that the secondary gets |
+//! | [`files::apply`] | performs those changes on the secondary |
+//! | [`files::resync`] | makes the dirty regions equal |
+//! | [`files::quarantine`] | saves what a resync would destroy |
+//!
+//! When each of these happens is decided by `havre_core::replication`.
+
+pub mod files;
+pub mod fs;

@@ -1,0 +1,135 @@
+//! Files without a name for which no descriptor can be spared: each gets a hidden name below
+//! [`HOUSEKEEPING`] of its replicated directory.
+//!
+//! A data path begins with [`clear`]: after a crash of the machine nobody uses these files any
+//! more.
+
+use std::os::fd::{BorrowedFd, OwnedFd};
+
+use havre_replication::files::exclusions::HOUSEKEEPING;
+use rustix::{
+    fs::{AtFlags, Dir, Mode, OFlags},
+    io::Errno,
+};
+
+use super::fs::DIRECTORY;
+
+const FOLDER: &[u8] = b"unnamed";
+
+fn path(number: u64) -> Vec<u8> {
+    [HOUSEKEEPING, FOLDER, format!("{number:x}").as_bytes()].join(&b'/')
+}
+
+/// Names an open file that was made without a name.
+///
+/// `ENOENT`: it had a name once, and can never get one again.
+pub fn keep(root: BorrowedFd<'_>, file: BorrowedFd<'_>, number: u64) -> Result<(), Errno> {
+    let link = |place: &[u8]| rustix::fs::linkat(file, "", root, place, AtFlags::EMPTY_PATH);
+    put(root, number, link)
+}
+
+/// Gives a file that is about to lose the name `name` in `directory` another one.
+pub fn link(
+    root: BorrowedFd<'_>,
+    directory: BorrowedFd<'_>,
+    name: &[u8],
+    number: u64,
+) -> Result<(), Errno> {
+    let link = |place: &[u8]| rustix::fs::linkat(directory, name, root, place, AtFlags::empty());
+    put(root, number, link)
+}
+
+/// Links a file here; the folder is made if it is not there.
+fn put(
+    root: BorrowedFd<'_>,
+    number: u64,
+    link: impl Fn(&[u8]) -> Result<(), Errno>,
+) -> Result<(), Errno> {
+    let place = path(number);
+    let mut done = link(&place);
+    if done == Err(Errno::NOENT) {
+        for part in [HOUSEKEEPING.to_vec(), [HOUSEKEEPING, FOLDER].join(&b'/')] {
+            match rustix::fs::mkdirat(root, part, Mode::RWXU) {
+                Ok(()) | Err(Errno::EXIST) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        done = link(&place);
+    }
+    if done == Err(Errno::EXIST) {
+        remove(root, number);
+        done = link(&place);
+    }
+    done
+}
+
+pub fn open(root: BorrowedFd<'_>, number: u64) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NOATIME;
+    rustix::fs::openat(root, path(number), flags, Mode::empty())
+}
+
+/// Removes one of them, if it is there.
+pub fn remove(root: BorrowedFd<'_>, number: u64) {
+    // What stays is removed by the next start.
+    let _ = rustix::fs::unlinkat(root, path(number), AtFlags::empty());
+}
+
+pub fn numbers(root: BorrowedFd<'_>) -> Vec<u64> {
+    let place = [HOUSEKEEPING, FOLDER].join(&b'/');
+    let folder = rustix::fs::openat(root, place, DIRECTORY, Mode::empty()).and_then(Dir::new);
+    let entries = folder.into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| u64::from_str_radix(entry.file_name().to_str().ok()?, 16).ok())
+        .collect()
+}
+
+pub fn clear(root: BorrowedFd<'_>) {
+    numbers(root).into_iter().for_each(|number| remove(root, number));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs::File, io::Write as _, os::fd::AsFd as _};
+
+    use havre_harness::need;
+    use tempfile::tempdir;
+
+    use super::*;
+
+    #[test]
+    fn a_file_without_a_descriptor_is_found_again_until_it_is_removed() {
+        need::root();
+        let dir = tempdir().expect("tempdir");
+        let root = File::open(dir.path()).expect("open");
+        let made = |number| {
+            let flags = OFlags::TMPFILE | OFlags::RDWR;
+            let file = rustix::fs::openat(&root, ".", flags, Mode::RUSR).expect("O_TMPFILE");
+            let mut file = File::from(file);
+            file.write_all(b"text").expect("write");
+            keep(root.as_fd(), file.as_fd(), number)
+        };
+        assert_eq!(made(7), Ok(()));
+        assert_eq!(made(7), Ok(()), "what an earlier run left is replaced");
+        std::fs::write(dir.path().join("f"), b"named").expect("write");
+        assert_eq!(link(root.as_fd(), root.as_fd(), b"f", 8), Ok(()));
+        let content = |number| {
+            let file = File::from(open(root.as_fd(), number).expect("there"));
+            std::io::read_to_string(file).expect("text")
+        };
+        assert_eq!((content(7).as_str(), content(8).as_str()), ("text", "named"));
+        remove(root.as_fd(), 7);
+        assert_eq!(open(root.as_fd(), 7).err(), Some(Errno::NOENT));
+        clear(root.as_fd());
+        assert_eq!(open(root.as_fd(), 8).err(), Some(Errno::NOENT));
+    }
+
+    #[test]
+    fn a_file_that_had_a_name_never_gets_one_again() {
+        need::root();
+        let dir = tempdir().expect("tempdir");
+        let root = File::open(dir.path()).expect("open");
+        let file = File::create(dir.path().join("f")).expect("create");
+        std::fs::remove_file(dir.path().join("f")).expect("unlink");
+        assert_eq!(keep(root.as_fd(), file.as_fd(), 1), Err(Errno::NOENT));
+    }
+}
