@@ -20,6 +20,7 @@ pub mod expect;
 pub mod fact;
 pub mod failure;
 pub mod faults;
+pub mod files;
 pub mod fuzz;
 pub mod incident;
 pub mod invariants;

@@ -1,0 +1,320 @@
+//! The application, and the front end that turns its calls into operations as FUSE does.
+//!
+//! Like the kernel, it knows a file only by the names through which it has been reached.
+
+use std::{collections::BTreeMap, io, ops::Range};
+
+use havre_core::replication::record::{
+    AccessRights, AttributeTarget, FileId, FileTime, Location, RenameMode, ReplicatedChange,
+};
+use havre_replication::{
+    files::{
+        directories::ReplicatedDirectories,
+        operation::{ApplicationFiles, FileOperation, FileReference, UnlinkedFile},
+    },
+    fs::{ACCESS_ACL, DEFAULT_ACL, Handle, ITSELF, InodeKind, InodeStatus, NewEntry, OpenFor},
+};
+
+use super::{
+    fs::SimulatedFileSystem,
+    script::{FileStep, OPEN, PairAction, PathAction},
+};
+
+/// An open directory and a name in it.
+type Name = (Handle, Vec<u8>);
+
+#[derive(Debug)]
+struct KnownFile {
+    handle: Handle,
+    /// The latest is last.
+    names: Vec<Name>,
+}
+
+#[derive(Debug)]
+pub(super) struct Application {
+    fs: SimulatedFileSystem,
+    places: ReplicatedDirectories,
+    /// By time of birth, which is the file's id too.
+    files: BTreeMap<FileId, KnownFile>,
+    ids: BTreeMap<u64, FileId>,
+    last_id: u64,
+    open: Option<FileId>,
+    /// Makes every written value a new one.
+    count: u8,
+}
+
+/// A call that has been turned into an operation.
+#[derive(Debug)]
+pub(super) struct PreparedCall {
+    pub(super) changes: Vec<ReplicatedChange>,
+    pub(super) payload: Vec<u8>,
+    pub(super) range: Option<Range<u64>>,
+    /// The file or other entry that is changed or linked.
+    subject: Option<FileId>,
+    file: Option<FileReference>,
+    last_name_of: Option<FileId>,
+    unlinked: Option<UnlinkedFile>,
+}
+
+impl PreparedCall {
+    pub(super) fn operation(&self) -> FileOperation<'_> {
+        FileOperation {
+            root: 0,
+            changes: &self.changes,
+            file: self.file.as_ref(),
+            range: self.range.as_ref(),
+            last_name_of: self.last_name_of,
+            unlinked: self.unlinked.as_ref(),
+        }
+    }
+}
+
+impl ApplicationFiles for Application {
+    fn location(&self, id: FileId) -> Option<Location> {
+        self.place_besides(id, None)
+    }
+
+    fn links(&mut self, id: FileId) -> u32 {
+        self.status(id).map_or(0, |status| status.links)
+    }
+}
+
+impl Application {
+    pub(super) fn new(fs: SimulatedFileSystem, places: ReplicatedDirectories, count: u8) -> Self {
+        let (files, ids) = (BTreeMap::new(), BTreeMap::new());
+        Self { fs, places, files, ids, last_id: 0, open: None, count }
+    }
+
+    fn status(&self, id: FileId) -> Option<InodeStatus> {
+        self.files.get(&id)?.handle.status(ITSELF).ok()
+    }
+
+    fn place_of(&self, (dir, name): &Name) -> Option<Location> {
+        Some(Location::new(0, self.fs.path_of(&**dir)?).join(name))
+    }
+
+    fn place_besides(&self, id: FileId, besides: Option<&Location>) -> Option<Location> {
+        let places = self.files.get(&id)?.names.iter().filter_map(|name| self.place_of(name));
+        let others = places.filter(|place| Some(place) != besides);
+        others.max_by_key(|place| !self.places.excludes_as(place, || false))
+    }
+
+    fn name(&self, place: &Location) -> io::Result<Name> {
+        let (parent, name) = place.split().ok_or(io::ErrorKind::InvalidInput)?;
+        Ok((self.places.open(&parent, OpenFor::Entries)?, name.to_vec()))
+    }
+
+    fn new_id(&mut self) -> FileId {
+        self.last_id += 1;
+        FileId(self.last_id)
+    }
+
+    /// Looks a path up, and remembers the name.
+    fn look_up(&mut self, place: &Location) -> Option<FileId> {
+        if place.path == OPEN.as_bytes() {
+            return self.open;
+        }
+        let handle = self.places.open(place, OpenFor::Status).ok()?;
+        let (birth, fresh) = (handle.status(ITSELF).ok()?.identity.birth_ns, self.new_id());
+        let id = *self.ids.entry(birth).or_insert(fresh);
+        self.forget(place);
+        let name = self.name(place).ok()?;
+        self.files.entry(id).or_insert(KnownFile { handle, names: Vec::new() }).names.push(name);
+        Some(id)
+    }
+
+    fn forget(&mut self, place: &Location) {
+        let mut files = std::mem::take(&mut self.files);
+        for file in files.values_mut() {
+            file.names.retain(|name| self.place_of(name).as_ref() != Some(place));
+        }
+        self.files = files;
+    }
+
+    /// Forgets the files that have no name and are not open, so that their inodes are free.
+    pub(super) fn close_unused(&mut self) -> Vec<FileId> {
+        let is_unused =
+            |id: &FileId, file: &mut KnownFile| file.names.is_empty() && Some(*id) != self.open;
+        let closed: Vec<FileId> = self.files.extract_if(.., is_unused).map(|(id, _)| id).collect();
+        self.ids.retain(|_, id| !closed.contains(id));
+        closed
+    }
+
+    fn target(&self, id: FileId) -> AttributeTarget {
+        self.location(id).map_or(AttributeTarget::Id(id), AttributeTarget::Path)
+    }
+
+    /// `None` if the kernel would refuse the call, or if it changes nothing.
+    pub(super) fn prepare(&mut self, step: &FileStep) -> Option<PreparedCall> {
+        self.count = self.count % u8::MAX + 1;
+        let at = |path: &String| Location::new(0, path.as_bytes());
+        let (change, subject) = match step {
+            FileStep::On(action, path) => self.change_of(*action, at(path))?,
+            FileStep::Between(action, from, to) => self.move_of(*action, at(from), at(to))?,
+            _ => return None,
+        };
+        let regular = |id: &FileId| self.status(*id).is_some_and(|it| it.kind == InodeKind::File);
+        let file = subject.filter(regular).and_then(|id| {
+            let inode = self.status(id)?.identity.inode;
+            Some(FileReference { id, inode, location: self.location(id) })
+        });
+        let (range, payload) = match change {
+            ReplicatedChange::Write { offset, .. } => (Some(offset..offset + 1), vec![self.count]),
+            ReplicatedChange::Truncate { size, .. } => (Some(size..u64::MAX), Vec::new()),
+            _ => (None, Vec::new()),
+        };
+        let (last_name_of, unlinked) = match &change {
+            ReplicatedChange::Unlink { location }
+            | ReplicatedChange::Rename { to: location, mode: RenameMode::Replace, .. } => {
+                self.loses_name(location).unzip()
+            }
+            _ => (None, None),
+        };
+        let (changes, last_name_of) = (vec![change], last_name_of.flatten());
+        Some(PreparedCall { changes, payload, range, subject, file, last_name_of, unlinked })
+    }
+
+    fn loses_name(&mut self, place: &Location) -> Option<(Option<FileId>, UnlinkedFile)> {
+        let id = self.look_up(place)?;
+        let status = self.status(id).filter(|status| status.kind == InodeKind::File)?;
+        let other = self.place_besides(id, Some(place));
+        let last = other.is_none().then_some(id);
+        Some((last, UnlinkedFile { size: status.size, stays: status.links > 1, other }))
+    }
+
+    fn change_of(
+        &mut self,
+        action: PathAction,
+        location: Location,
+    ) -> Option<(ReplicatedChange, Option<FileId>)> {
+        use ReplicatedChange as Change;
+        let access = |mode| AccessRights { mode, uid: 0, gid: 0 };
+        let is_open = location.path == OPEN.as_bytes();
+        let Some(id) = self.look_up(&location) else {
+            self.name(&location).ok().filter(|_| !is_open)?;
+            let change = match action {
+                PathAction::Create => {
+                    Change::Create { location, id: self.new_id(), access: access(0o644) }
+                }
+                PathAction::Mkdir => Change::MakeDirectory { location, access: access(0o700) },
+                PathAction::Symlink => Change::Symlink {
+                    location,
+                    target: vec![b'a' + self.count % 26],
+                    uid: 0,
+                    gid: 0,
+                },
+                _ => return None,
+            };
+            return Some((change, None));
+        };
+        let (kind, target) = (self.status(id)?.kind, self.target(id));
+        let change = match (action, kind) {
+            (PathAction::Remove, _) if is_open => return None,
+            (PathAction::Remove, InodeKind::Directory) => {
+                return Some((Change::RemoveDirectory { location }, None));
+            }
+            (PathAction::Remove, _) => return Some((Change::Unlink { location }, None)),
+            (PathAction::Write(offset), InodeKind::File) => Change::Write { id, offset, len: 1 },
+            (PathAction::Truncate(size), InodeKind::File) => Change::Truncate { id, size },
+            (PathAction::Chown, _) => {
+                Change::SetOwner { target, uid: Some(self.count.into()), gid: None }
+            }
+            (PathAction::Acl, InodeKind::File | InodeKind::Directory) => {
+                let (name, value) = match kind {
+                    InodeKind::File => (ACCESS_ACL, vec![self.count, 0o260, 1]),
+                    _ => (DEFAULT_ACL, vec![self.count]),
+                };
+                Change::SetXattr { target, name: name.to_vec(), value }
+            }
+            (PathAction::Open, InodeKind::File) if !is_open => {
+                self.open = Some(id);
+                Change::Sync { target: Some(target) }
+            }
+            _ => return None,
+        };
+        Some((change, Some(id)))
+    }
+
+    fn move_of(
+        &mut self,
+        action: PairAction,
+        from: Location,
+        to: Location,
+    ) -> Option<(ReplicatedChange, Option<FileId>)> {
+        let is_open = |place: &Location| place.path == OPEN.as_bytes();
+        self.name(&to).ok().filter(|_| !is_open(&to))?;
+        let (moved, there) = (self.look_up(&from)?, self.look_up(&to));
+        let rename = |mode| {
+            Some((ReplicatedChange::Rename { from: from.clone(), to: to.clone(), mode }, None))
+        };
+        match action {
+            PairAction::Link if there.is_none() => {
+                self.status(moved).filter(|it| it.kind != InodeKind::Directory && it.links > 0)?;
+                let change = match self.location(moved) {
+                    Some(from) => ReplicatedChange::Link { from, to },
+                    None => ReplicatedChange::LinkOpen { id: moved, location: to },
+                };
+                Some((change, Some(moved)))
+            }
+            _ if is_open(&from) || there == Some(moved) => None,
+            PairAction::Rename => rename(RenameMode::Replace),
+            PairAction::Exchange if there.is_some() => rename(RenameMode::Exchange),
+            PairAction::Exchange | PairAction::Link => None,
+        }
+    }
+
+    /// Carries a call out. Returns the file that has got a new modification time by it.
+    pub(super) fn apply(&mut self, call: &PreparedCall) -> io::Result<Option<(FileId, FileTime)>> {
+        use ReplicatedChange as Change;
+        let subject = call.subject.and_then(|id| self.files.get(&id)).map(|it| it.handle.clone());
+        let subject = subject.ok_or(io::ErrorKind::NotFound);
+        let mut touched = None;
+        match &call.changes[0] {
+            Change::Write { id, offset, .. } => {
+                subject?.write_at(&call.payload, *offset)?;
+                touched = Some(*id);
+            }
+            Change::Truncate { id, size } => {
+                subject?.set_len(*size)?;
+                touched = Some(*id);
+            }
+            Change::SetOwner { uid, gid, .. } => subject?.set_owner(ITSELF, *uid, *gid)?,
+            Change::SetXattr { name, value, .. } => subject?.set_xattr(ITSELF, name, value)?,
+            Change::Create { location, id, access } => {
+                let (dir, name) = self.name(location)?;
+                let birth = dir.create(&name, access.mode)?.status(ITSELF)?.identity.birth_ns;
+                self.ids.insert(birth, *id);
+                touched = self.look_up(location);
+            }
+            Change::Link { to, .. } | Change::LinkOpen { location: to, .. } => {
+                let (dir, name) = self.name(to)?;
+                subject?.link(ITSELF, (&*dir, &name))?;
+                self.look_up(to);
+            }
+            change => self.apply_to_names(change)?,
+        }
+        Ok(touched.and_then(|id| Some((id, self.status(id)?.attributes.modified))))
+    }
+
+    fn apply_to_names(&mut self, change: &ReplicatedChange) -> io::Result<()> {
+        use ReplicatedChange as Change;
+        let [Some(place), other] = change.locations() else { return Ok(()) };
+        let (dir, name) = self.name(place)?;
+        match change {
+            Change::MakeDirectory { .. } => dir.make(&name, NewEntry::Directory)?,
+            Change::Symlink { target, .. } => dir.make(&name, NewEntry::Symlink(target))?,
+            Change::Unlink { .. } => dir.unlink(&name)?,
+            Change::RemoveDirectory { .. } => dir.remove_directory(&name)?,
+            Change::Rename { to, mode, .. } => {
+                let (to_dir, to_name) = self.name(to)?;
+                dir.rename(&name, (&*to_dir, &to_name), *mode)?;
+            }
+            _ => return Ok(()),
+        }
+        for place in [place].into_iter().chain(other) {
+            self.forget(place);
+            self.look_up(place);
+        }
+        Ok(())
+    }
+}

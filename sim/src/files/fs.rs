@@ -1,0 +1,412 @@
+//! A file system in memory, with inodes, hard links, attributes and holes.
+//!
+//! It reuses inode numbers at once, as ext4 does. A power cut keeps a prefix of the changes to names
+//! and attributes since the last sync; the unsynced data of each file are lost, kept or torn.
+
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    io::{self, ErrorKind},
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use havre_core::{
+    replication::{
+        item::ComparedAttributes,
+        record::{AllocateMode, FileTime, RenameMode},
+    },
+    rng::Rng,
+};
+use havre_replication::fs::{
+    ACCESS_ACL, DEFAULT_ACL, EntryOf, FileHandle, FileIdentity, Handle, ITSELF, InodeKind,
+    InodeStatus, NewEntry, OpenFor, Xattrs,
+};
+
+mod inodes;
+
+use inodes::{Inode, Inodes, ROOT};
+
+/// As on Linux, an access control list and the mode share these bits. Here they end the list.
+const PERMISSIONS: u16 = 0o777;
+
+/// One file system. Clones are the same one; [`fork`](Self::fork) makes another.
+#[derive(Debug, Clone)]
+pub struct SimulatedFileSystem(Arc<Mutex<State>>);
+
+#[derive(Debug, Clone)]
+struct State {
+    now: Inodes,
+    /// What the disk holds for certain, and each state between that and `now`.
+    unsynced: Vec<Inodes>,
+    /// How many handles each inode has.
+    open: BTreeMap<usize, u32>,
+    /// Counts changes; it is the clock and the time of birth.
+    clock: i64,
+    /// After so many more changes, the next one fails with this error.
+    failure: Option<(u32, ErrorKind)>,
+}
+
+#[derive(Debug)]
+struct SimulatedHandle {
+    fs: SimulatedFileSystem,
+    inode: usize,
+}
+
+impl SimulatedFileSystem {
+    /// An empty one whose clock begins at `seconds`.
+    pub fn new(seconds: i64) -> Self {
+        let (open, unsynced) = (BTreeMap::new(), Vec::new());
+        Self::of(State { now: Inodes::new(), unsynced, open, clock: seconds, failure: None })
+    }
+
+    fn of(state: State) -> Self {
+        Self(Arc::new(Mutex::new(state)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn root(&self) -> Handle {
+        self.handle(ROOT)
+    }
+
+    fn handle(&self, inode: usize) -> Handle {
+        *self.state().open.entry(inode).or_default() += 1;
+        Arc::new(SimulatedHandle { fs: self.clone(), inode })
+    }
+
+    /// A copy of the present state, all of it durable, with nothing open.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        let state = self.state();
+        let (open, unsynced) = (BTreeMap::new(), Vec::new());
+        Self::of(State {
+            now: state.now.clone(),
+            unsynced,
+            open,
+            clock: state.clock,
+            failure: None,
+        })
+    }
+
+    /// Makes everything durable.
+    pub fn sync_all(&self) {
+        self.state().unsynced.clear();
+    }
+
+    /// What is on the disk after a power cut at this moment.
+    #[must_use]
+    pub fn after_power_cut(&self, rng: &mut Rng) -> Self {
+        let survivor = self.fork();
+        let state = self.state();
+        let versions: Vec<&Inodes> = state.unsynced.iter().chain([&state.now]).collect();
+        survivor.state().now = Inodes::torn(&versions, rng);
+        survivor
+    }
+
+    /// Lets `changes` more changes succeed, and refuses the next one, as a full or failing disk does.
+    pub fn fail_after(&self, changes: u32, error: ErrorKind) {
+        self.state().failure = Some((changes, error));
+    }
+
+    /// Takes back a failure that has not happened yet.
+    pub fn repair(&self) {
+        self.state().failure = None;
+    }
+
+    /// The path of a directory; `None` if it was removed.
+    pub(super) fn path_of(&self, directory: &dyn FileHandle) -> Option<Vec<u8>> {
+        self.state().now.path_of(own(directory).inode)
+    }
+}
+
+impl State {
+    fn time(&self) -> FileTime {
+        FileTime { seconds: self.clock, nanoseconds: 0 }
+    }
+
+    /// Makes an inode that inherits from `parent`, and has no name yet.
+    fn allocate(&mut self, parent: usize, kind: InodeKind, mode: u16) -> usize {
+        let attributes = ComparedAttributes { mode, uid: 0, gid: 0, modified: self.time() };
+        let mut inode = Inode::new(kind, attributes, self.clock.cast_unsigned());
+        if let Some(list) = self.now[parent].xattrs.get(DEFAULT_ACL)
+            && kind != InodeKind::Symlink
+        {
+            inode.xattrs.insert(ACCESS_ACL.to_vec(), list.clone());
+            if kind == InodeKind::Directory {
+                inode.xattrs.insert(DEFAULT_ACL.to_vec(), list.clone());
+            }
+        }
+        self.now.insert(inode, |number| self.open.contains_key(&number))
+    }
+}
+
+fn own(handle: &dyn FileHandle) -> &SimulatedHandle {
+    (handle as &dyn Any).downcast_ref().expect("the simulator has no other kind of handle")
+}
+
+impl Drop for SimulatedHandle {
+    fn drop(&mut self) {
+        let open = &mut self.fs.state().open;
+        match open.remove(&self.inode) {
+            Some(1) | None => {}
+            Some(count) => drop(open.insert(self.inode, count - 1)),
+        }
+    }
+}
+
+impl SimulatedHandle {
+    fn read<T>(&self, name: &[u8], look: impl FnOnce(usize, &Inode) -> T) -> io::Result<T> {
+        let state = self.fs.state();
+        let number = state.now.walk(self.inode, name)?;
+        Ok(look(number, &state.now[number]))
+    }
+
+    /// Makes one change, or none if it fails.
+    fn change<T>(&self, act: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+        let state = &mut *self.fs.state();
+        match state.failure.take() {
+            Some((0, error)) => return Err(error.into()),
+            other => state.failure = other.map(|(left, error)| (left - 1, error)),
+        }
+        let before = state.now.clone();
+        state.clock += 1;
+        let done = act(state);
+        match done {
+            Ok(_) => state.unsynced.push(before),
+            Err(_) => state.now = before,
+        }
+        done
+    }
+
+    fn change_entry(&self, name: &[u8], act: impl FnOnce(&mut Inode)) -> io::Result<()> {
+        self.change(|state| {
+            let number = state.now.walk(self.inode, name)?;
+            act(&mut state.now[number]);
+            Ok(())
+        })
+    }
+
+    fn change_data(&self, act: impl FnOnce(&mut Vec<Option<u8>>)) -> io::Result<()> {
+        self.change(|state| {
+            let modified = state.time();
+            let inode = &mut state.now[self.inode];
+            if inode.kind != InodeKind::File {
+                return Err(ErrorKind::InvalidInput.into());
+            }
+            inode.attributes.modified = modified;
+            act(&mut inode.data);
+            Ok(())
+        })
+    }
+
+    fn add(&self, name: &[u8], kind: InodeKind, mode: u16, data: &[u8]) -> io::Result<usize> {
+        self.change(|state| {
+            let number = state.allocate(self.inode, kind, mode);
+            state.now[number].data = data.iter().copied().map(Some).collect();
+            state.now.attach(self.inode, name, number).map(|()| number)
+        })
+    }
+}
+
+fn grow(data: &mut Vec<Option<u8>>, end: u64) {
+    data.resize(data.len().max(end as usize), None);
+}
+
+impl FileHandle for SimulatedHandle {
+    fn open(&self, path: &[u8], purpose: OpenFor) -> io::Result<Handle> {
+        let (number, kind) = self.read(path, |number, inode| (number, inode.kind))?;
+        match (purpose, kind) {
+            (OpenFor::Status, _) | (OpenFor::Entries, InodeKind::Directory) => {}
+            (OpenFor::Entries, _) => return Err(ErrorKind::NotADirectory.into()),
+            (_, InodeKind::Symlink | InodeKind::Socket) => return Err(ErrorKind::NotFound.into()),
+            (OpenFor::Writing, InodeKind::Directory) => return Err(ErrorKind::IsADirectory.into()),
+            _ => {}
+        }
+        Ok(self.fs.handle(number))
+    }
+
+    fn open_parent(&self) -> io::Result<Handle> {
+        Ok(self.fs.handle(self.read(ITSELF, |_, inode| inode.parent)?))
+    }
+
+    fn entries(&self) -> io::Result<Vec<(Vec<u8>, InodeKind)>> {
+        let inodes = &self.fs.state().now;
+        let entries = inodes[self.inode].entries.iter();
+        Ok(entries.map(|(name, number)| (name.clone(), inodes[*number].kind)).collect())
+    }
+
+    fn create(&self, name: &[u8], mode: u16) -> io::Result<Handle> {
+        Ok(self.fs.handle(self.add(name, InodeKind::File, mode, &[])?))
+    }
+
+    fn create_unnamed(&self) -> io::Result<Handle> {
+        let made = self.change(|state| Ok(state.allocate(self.inode, InodeKind::File, 0o600)))?;
+        Ok(self.fs.handle(made))
+    }
+
+    fn make(&self, name: &[u8], entry: NewEntry<'_>) -> io::Result<()> {
+        match entry {
+            NewEntry::Directory => self.add(name, InodeKind::Directory, 0o700, &[]),
+            NewEntry::Symlink(target) => self.add(name, InodeKind::Symlink, 0o777, target),
+            NewEntry::Node(kind, _) => self.add(name, kind, 0o600, &[]),
+        }
+        .map(drop)
+    }
+
+    fn unlink(&self, name: &[u8]) -> io::Result<()> {
+        self.change(|state| state.now.remove(self.inode, name, false))
+    }
+
+    fn remove_directory(&self, name: &[u8]) -> io::Result<()> {
+        self.change(|state| state.now.remove(self.inode, name, true))
+    }
+
+    fn rename(&self, name: &[u8], to: EntryOf<'_>, mode: RenameMode) -> io::Result<()> {
+        self.change(|state| state.now.rename((self.inode, name), (own(to.0).inode, to.1), mode))
+    }
+
+    fn link(&self, name: &[u8], to: EntryOf<'_>) -> io::Result<()> {
+        self.change(|state| {
+            let number = state.now.walk(self.inode, name)?;
+            let (kind, is_dead) = (state.now[number].kind, state.now[number].is_dead());
+            state.now.attach(own(to.0).inode, to.1, number)?;
+            match kind {
+                InodeKind::Directory => Err(ErrorKind::PermissionDenied.into()),
+                _ if is_dead => Err(ErrorKind::NotFound.into()),
+                _ => Ok(()),
+            }
+        })
+    }
+
+    fn status(&self, name: &[u8]) -> io::Result<InodeStatus> {
+        self.read(name, |number, inode| InodeStatus {
+            kind: inode.kind,
+            identity: FileIdentity { device: 1, inode: number as u64, birth_ns: inode.birth },
+            links: inode.links,
+            size: inode.data.len() as u64,
+            allocated: inode.data.iter().flatten().count() as u64,
+            device_number: 0,
+            attributes: inode.attributes,
+            accessed: inode.attributes.modified,
+        })
+    }
+
+    fn read_link(&self, name: &[u8]) -> io::Result<Vec<u8>> {
+        let target = |_, inode: &Inode| {
+            (inode.kind == InodeKind::Symlink)
+                .then(|| inode.data.iter().flatten().copied().collect())
+        };
+        Ok(self.read(name, target)?.ok_or(ErrorKind::InvalidInput)?)
+    }
+
+    fn set_owner(&self, name: &[u8], uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
+        self.change_entry(name, |Inode { attributes, .. }| {
+            attributes.uid = uid.unwrap_or(attributes.uid);
+            attributes.gid = gid.unwrap_or(attributes.gid);
+        })
+    }
+
+    fn set_mode(&self, name: &[u8], mode: u16) -> io::Result<()> {
+        self.change_entry(name, |inode| {
+            if inode.kind != InodeKind::Symlink {
+                inode.attributes.mode = mode;
+            }
+        })
+    }
+
+    fn set_times(&self, name: &[u8], _: Option<FileTime>, to: Option<FileTime>) -> io::Result<()> {
+        self.change_entry(name, |Inode { attributes, .. }| {
+            attributes.modified = to.unwrap_or(attributes.modified);
+        })
+    }
+
+    fn xattrs(&self, name: &[u8]) -> io::Result<Xattrs> {
+        self.read(name, |_, inode| {
+            let mut xattrs = inode.xattrs.clone();
+            if let Some(list) = xattrs.get_mut(ACCESS_ACL) {
+                list.extend((inode.attributes.mode & PERMISSIONS).to_le_bytes());
+            }
+            xattrs.into_iter().collect()
+        })
+    }
+
+    fn set_xattr(&self, name: &[u8], key: &[u8], value: &[u8]) -> io::Result<()> {
+        self.change_entry(name, |inode| {
+            let mut value = value;
+            if let (ACCESS_ACL, Some((list, mode))) = (key, value.split_last_chunk()) {
+                let others = inode.attributes.mode & !PERMISSIONS;
+                (value, inode.attributes.mode) = (list, others | u16::from_le_bytes(*mode));
+            }
+            inode.xattrs.insert(key.to_vec(), value.to_vec());
+        })
+    }
+
+    fn remove_xattr(&self, name: &[u8], key: &[u8]) -> io::Result<()> {
+        self.change_entry(name, |inode| drop(inode.xattrs.remove(key)))
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read(ITSELF, |_, inode| {
+            let bytes = inode.data.iter().skip(offset as usize);
+            buffer.iter_mut().zip(bytes).map(|(to, byte)| *to = byte.unwrap_or(0)).count()
+        })
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.change_data(|data| {
+            for (byte, at) in bytes.iter().zip(offset..) {
+                grow(data, at + 1);
+                data[at as usize] = Some(*byte);
+            }
+        })
+    }
+
+    fn set_len(&self, size: u64) -> io::Result<()> {
+        self.change_data(|data| data.resize(size as usize, None))
+    }
+
+    fn allocate(&self, mode: AllocateMode, range: Range<u64>) -> io::Result<()> {
+        self.change_data(|data| {
+            if matches!(mode, AllocateMode::Reserve | AllocateMode::ZeroRange) {
+                grow(data, range.end);
+            }
+            if !matches!(mode, AllocateMode::Reserve | AllocateMode::ReserveKeepSize) {
+                let bytes = data.iter_mut().take(range.end as usize).skip(range.start as usize);
+                bytes.for_each(|byte| *byte = None);
+            }
+        })
+    }
+
+    fn copy_range(&self, from: &dyn FileHandle, range: Range<u64>, offset: u64) -> io::Result<()> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        if from.read_at(&mut bytes, range.start)? < bytes.len() {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        self.write_at(&bytes, offset)
+    }
+
+    fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
+        self.read(ITSELF, |_, inode| {
+            (offset..inode.data.len() as u64).find(|at| inode.data[*at as usize].is_some())
+        })
+    }
+
+    fn next_hole(&self, offset: u64) -> io::Result<u64> {
+        self.read(ITSELF, |_, inode| {
+            let is_hole = |at: &u64| inode.data.get(*at as usize).is_none_or(Option::is_none);
+            (offset..).find(is_hole).unwrap_or(offset)
+        })
+    }
+
+    /// As on ext4, this commits every name and attribute, but only the data of this file.
+    fn sync(&self) -> io::Result<()> {
+        let state = &mut *self.fs.state();
+        if let Some(durable) = state.unsynced.first() {
+            state.unsynced = vec![state.now.with_data_of(durable, self.inode)];
+        }
+        Ok(())
+    }
+}

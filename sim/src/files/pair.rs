@@ -1,0 +1,317 @@
+//! Plays a script on two nodes, and judges the copies.
+//!
+//! A resync blocks while it waits for answers, so the script goes on from within its link: after the
+//! number of steps that `resync N` names.
+
+use std::{collections::VecDeque, fmt, io::ErrorKind, sync::LazyLock};
+
+use havre_core::{
+    replication::{
+        intent::MarkId,
+        item::{MarkedItem, ResyncStep, StepAnswer},
+        record::Location,
+        source::SourceMode,
+        stream::STREAM_PROTOCOL,
+    },
+    rng::Rng,
+};
+use havre_replication::files::resync::{CopyStop, StepLink};
+
+use self::{node::FileNode, primary::Primary, secondary::Secondary};
+use super::{
+    application::Application,
+    script::{FileScript, FileStep, PairEvent, START},
+    tree::ComparedTree,
+};
+
+mod node;
+mod primary;
+mod secondary;
+
+/// Attempts at a resync, without further faults, after which the pair counts as stuck.
+const ATTEMPTS_MAX: u32 = 3;
+/// Steps after which a resync counts as endless.
+const STEPS_MAX: u32 = 5_000;
+
+#[derive(Debug, Clone, Copy)]
+pub struct FileRunOptions {
+    /// Decides what power cuts and disk errors do.
+    pub seed: u64,
+    /// The version of the stream that the nodes agree on.
+    pub protocol: u16,
+    /// Whether the dirty sets are judged after every step, or only before each `resync`.
+    pub judges_every_step: bool,
+}
+
+impl Default for FileRunOptions {
+    fn default() -> Self {
+        Self { seed: 1, protocol: STREAM_PROTOCOL, judges_every_step: true }
+    }
+}
+
+/// A promise that a run has broken.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FileFault {
+    DifferentInSync(String),
+    /// A resync of exactly the durable dirty sets would leave this difference.
+    NotDirty(String),
+    NeverInSync(String),
+}
+
+impl fmt::Display for FileFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DifferentInSync(what) => write!(f, "the pair is in sync, but {what}"),
+            Self::NotDirty(what) => write!(f, "after a restart the pair is in sync, but {what}"),
+            Self::NeverInSync(why) => write!(f, "the pair never gets in sync: {why}"),
+        }
+    }
+}
+
+/// What a run has done.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FileRunTally {
+    /// Calls of the application that were carried out or are held.
+    pub operations: u32,
+    /// Steps of resyncs.
+    pub steps: u32,
+}
+
+struct FilePair {
+    primary: Primary,
+    secondary: Secondary,
+    script: VecDeque<FileStep>,
+    /// Steps of the resync until the script goes on.
+    budget: u32,
+    options: FileRunOptions,
+    rng: Rng,
+    tally: FileRunTally,
+    fault: Option<FileFault>,
+}
+
+/// Both nodes with the tree of [`START`].
+static BEGINNING: LazyLock<[FileNode; 2]> = LazyLock::new(|| {
+    let first = FileNode::new(1_000);
+    let mut application = Application::new(first.fs.clone(), first.places(), 200);
+    for step in START.parse::<FileScript>().expect("it is a script").0 {
+        let call = application.prepare(&step).expect("each step is possible");
+        application.apply(&call).expect("each step is possible");
+    }
+    let mut pair = FilePair::new([first, FileNode::new(2_000_000)], FileRunOptions::default());
+    pair.primary.mark_everything();
+    pair.finish();
+    pair.event(PairEvent::Checkpoint);
+    assert_eq!(pair.fault, None, "the initial sync works");
+    [pair.primary.node.fork(), pair.secondary.node.fork()]
+});
+
+/// Plays a script, and brings the pair in sync at its end.
+pub fn run(script: &FileScript, options: FileRunOptions) -> Result<FileRunTally, FileFault> {
+    let mut pair = FilePair::new(BEGINNING.each_ref().map(FileNode::fork), options);
+    pair.finish();
+    pair.script = script.0.iter().cloned().collect();
+    while !pair.script.is_empty() && pair.fault.is_none() {
+        pair.play();
+        pair.resync();
+    }
+    pair.finish();
+    pair.fault.map_or(Ok(pair.tally), Err)
+}
+
+impl FilePair {
+    fn new([first, second]: [FileNode; 2], options: FileRunOptions) -> Self {
+        Self {
+            primary: Primary::new(first, 0),
+            secondary: Secondary::new(second),
+            script: VecDeque::new(),
+            budget: 0,
+            options,
+            rng: Rng::new(options.seed),
+            tally: FileRunTally::default(),
+            fault: None,
+        }
+    }
+
+    fn is_in_sync(&self) -> bool {
+        self.primary.mode() == SourceMode::Enlisted
+    }
+
+    /// Delivers messages until both nodes are quiet.
+    fn exchange(&mut self) {
+        while let Some((message, payload)) = self.primary.next_message() {
+            self.secondary
+                .receive(message, &payload)
+                .into_iter()
+                .for_each(|it| self.primary.receive(it));
+        }
+    }
+
+    /// Plays steps up to the next `resync`.
+    fn play(&mut self) {
+        self.budget = u32::MAX;
+        while let Some(step) = self.script.pop_front().filter(|_| self.fault.is_none()) {
+            match step {
+                FileStep::Resync(steps) => {
+                    self.budget = steps;
+                    if !self.options.judges_every_step {
+                        self.judge_dirty_sets();
+                    }
+                    return;
+                }
+                FileStep::Event(event) => self.event(event),
+                FileStep::Damage(path) => self.damage(&Location::new(0, path)),
+                call => self.tally.operations += u32::from(self.primary.call(&call)),
+            }
+            self.exchange();
+            self.judge_copies();
+            if self.options.judges_every_step {
+                self.judge_dirty_sets();
+            }
+        }
+    }
+
+    fn event(&mut self, event: PairEvent) {
+        let is_in_sync = self.is_in_sync();
+        match event {
+            PairEvent::Cut => self.primary.lose_secondary("the stream is cut"),
+            PairEvent::Away => self.primary.go_on_alone(),
+            PairEvent::Checkpoint => {
+                for _ in 0..3 {
+                    self.primary.wait_for_checkpoint();
+                    self.exchange();
+                    self.secondary.sync().into_iter().for_each(|ack| self.primary.receive(ack));
+                    self.exchange();
+                }
+            }
+            PairEvent::Restart => {
+                self.restart(self.primary.node.clone(), self.secondary.node.clone())
+            }
+            PairEvent::PowerCutOfSecondary => {
+                self.secondary = Secondary::new(self.secondary.node.after_power_cut(&mut self.rng));
+                self.primary.go_on_alone();
+            }
+            PairEvent::PowerCutOfPrimary | PairEvent::Failover => {
+                let first = self.primary.node.after_power_cut(&mut self.rng);
+                let second = self.secondary.node.clone();
+                if event == PairEvent::Failover && is_in_sync {
+                    second.fs.repair();
+                    second.fs.sync_all();
+                    self.restart(second, first);
+                } else {
+                    self.restart(first, second);
+                }
+            }
+            PairEvent::DiskError => {
+                let changes = (self.rng.next_u64() % 8) as u32;
+                self.secondary.node.fs.fail_after(changes, ErrorKind::StorageFull);
+            }
+        }
+    }
+
+    fn restart(&mut self, first: FileNode, second: FileNode) {
+        self.primary = self.primary.successor(first);
+        self.secondary = Secondary::new(second);
+    }
+
+    /// The search for offline changes sees only that the directory has changed.
+    fn damage(&mut self, place: &Location) {
+        self.primary.go_on_alone();
+        self.secondary = Secondary::new(self.secondary.node.clone());
+        let mut places = self.secondary.node.places();
+        if let Some((directory, _)) = place.split()
+            && places.parent(place).and_then(|(dir, name)| dir.unlink(name)).is_ok()
+        {
+            self.secondary.node.fs.sync_all();
+            self.secondary.mark(MarkedItem::Entries { directory });
+        }
+    }
+
+    /// Runs a resync until it has ended or is given up.
+    fn resync(&mut self) {
+        if self.primary.is_alone() {
+            self.primary.connect(self.options.protocol);
+            self.exchange();
+        }
+        while let Some((mut source, batch)) =
+            self.primary.next_batch().filter(|_| self.fault.is_none())
+        {
+            let round = self.primary.round();
+            let mut link =
+                ScriptedLink { pair: self, round, item: batch.items[0], answers: VecDeque::new() };
+            let copied = (batch.hints.iter().try_for_each(|hint| link.send(hint, Vec::new())))
+                .and_then(|()| source.copy(&batch.orders, &mut link));
+            if self.primary.round() == round {
+                self.primary.batch_ended(source, &batch.items, copied);
+            }
+            self.exchange();
+        }
+        self.judge_copies();
+    }
+
+    fn finish(&mut self) {
+        self.budget = u32::MAX;
+        self.secondary.node.fs.repair();
+        for _ in 0..ATTEMPTS_MAX {
+            if self.is_in_sync() || self.fault.is_some() {
+                return;
+            }
+            self.resync();
+        }
+        if !self.is_in_sync() {
+            self.fault.get_or_insert(FileFault::NeverInSync(self.primary.last_loss().to_owned()));
+        }
+    }
+
+    fn judge_copies(&mut self) {
+        if !self.is_in_sync() || self.fault.is_some() {
+            return;
+        }
+        let read = |node: &FileNode| ComparedTree::read(&node.places()).expect("it can be read");
+        let difference = read(&self.primary.node).difference(&read(&self.secondary.node));
+        self.fault = difference.map(FileFault::DifferentInSync);
+    }
+
+    /// Restarts a copy of the pair, and lets it resynchronise.
+    fn judge_dirty_sets(&mut self) {
+        if self.is_in_sync() || self.fault.is_some() {
+            return;
+        }
+        let mut trial =
+            Self::new([self.primary.node.fork(), self.secondary.node.fork()], self.options);
+        trial.finish();
+        self.fault = trial.fault.map(|fault| match fault {
+            FileFault::DifferentInSync(what) => FileFault::NotDirty(what),
+            other => other,
+        });
+    }
+}
+
+struct ScriptedLink<'a> {
+    pair: &'a mut FilePair,
+    round: u64,
+    item: MarkId,
+    answers: VecDeque<StepAnswer>,
+}
+
+impl StepLink for ScriptedLink<'_> {
+    fn send(&mut self, step: &ResyncStep, payload: Vec<u8>) -> Result<(), CopyStop> {
+        let pair = &mut *self.pair;
+        pair.primary.ship_step(self.item, step, payload);
+        pair.exchange();
+        self.answers.extend(pair.primary.take_answer());
+        pair.tally.steps += 1;
+        if pair.tally.steps > STEPS_MAX {
+            pair.fault.get_or_insert(FileFault::NeverInSync("the resync does not end".into()));
+        }
+        pair.budget = pair.budget.saturating_sub(1);
+        if pair.budget == 0 && pair.primary.round() == self.round {
+            pair.play();
+        }
+        let goes_on = pair.primary.round() == self.round && pair.fault.is_none();
+        if goes_on { Ok(()) } else { Err(CopyStop::Cancelled) }
+    }
+
+    fn answer(&mut self) -> Result<StepAnswer, CopyStop> {
+        self.answers.pop_front().ok_or(CopyStop::Cancelled)
+    }
+}

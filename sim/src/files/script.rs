@@ -1,0 +1,159 @@
+//! What happens in one run, and its text form: steps separated by `;` or line ends.
+//!
+//! Every run begins with the pair in sync on the tree that [`START`] makes, with no dirty regions.
+//! A region is 4 bytes long. `x`, `d/x` and names that end in `.tmp` are excluded.
+
+use std::{fmt, str::FromStr};
+
+/// A small and a large file, hard links, a directory and an excluded directory.
+pub const START: &str = "create a; write a 0; create b; write b 0; write b 5; write b 9; mkdir d; \
+    create d/a; write d/a 0; link b d/b; mkdir x; create x/a; write x/a 1; acl d";
+
+/// What the application does to one path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PathAction {
+    Create,
+    Mkdir,
+    Symlink,
+    /// Removes a file or an empty directory.
+    Remove,
+    /// Writes one byte at this offset.
+    Write(u64),
+    Truncate(u64),
+    Chown,
+    /// Sets an access control list; on a directory, the one that new entries inherit.
+    Acl,
+    /// Keeps the file open, for the path [`OPEN`].
+    Open,
+}
+
+/// The path that stands for the file which was opened last, whatever its names are by now.
+pub const OPEN: &str = "@";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PairAction {
+    Rename,
+    Exchange,
+    Link,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PairEvent {
+    /// The stream breaks, and the primary has not gone on alone yet.
+    Cut,
+    /// The secondary leaves, and the primary goes on alone.
+    Away,
+    /// Clears every dirty region that may be cleared.
+    Checkpoint,
+    /// Both daemons restart, so they know only what is durable.
+    Restart,
+    PowerCutOfPrimary,
+    PowerCutOfSecondary,
+    /// The primary loses power, and a secondary that is in sync takes over.
+    Failover,
+    /// The secondary's disk refuses one of its next changes.
+    DiskError,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FileStep {
+    On(PathAction, String),
+    Between(PairAction, String, String),
+    Event(PairEvent),
+    /// The secondary connects unless it is connected, and the resync takes so many steps.
+    Resync(u32),
+    /// A file of the stopped secondary is removed behind Havre's back.
+    Damage(String),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FileScript(pub Vec<FileStep>);
+
+pub(super) const PATH_ACTIONS: [(&str, PathAction); 7] = [
+    ("create", PathAction::Create),
+    ("mkdir", PathAction::Mkdir),
+    ("symlink", PathAction::Symlink),
+    ("remove", PathAction::Remove),
+    ("chown", PathAction::Chown),
+    ("acl", PathAction::Acl),
+    ("open", PathAction::Open),
+];
+pub(super) const PAIR_ACTIONS: [(&str, PairAction); 3] = [
+    ("rename", PairAction::Rename),
+    ("exchange", PairAction::Exchange),
+    ("link", PairAction::Link),
+];
+pub(super) const EVENTS: [(&str, PairEvent); 8] = [
+    ("cut", PairEvent::Cut),
+    ("away", PairEvent::Away),
+    ("checkpoint", PairEvent::Checkpoint),
+    ("restart", PairEvent::Restart),
+    ("power-cut-of-primary", PairEvent::PowerCutOfPrimary),
+    ("power-cut-of-secondary", PairEvent::PowerCutOfSecondary),
+    ("failover", PairEvent::Failover),
+    ("disk-error", PairEvent::DiskError),
+];
+
+fn word<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
+    table.iter().find(|(_, known)| known == value).map_or("", |(word, _)| word)
+}
+
+fn value<T: Copy>(table: &[(&str, T)], word: &str) -> Option<T> {
+    table.iter().find(|(known, _)| *known == word).map(|(_, value)| *value)
+}
+
+impl fmt::Display for FileStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::On(PathAction::Write(offset), path) => write!(f, "write {path} {offset}"),
+            Self::On(PathAction::Truncate(size), path) => write!(f, "truncate {path} {size}"),
+            Self::On(action, path) => write!(f, "{} {path}", word(&PATH_ACTIONS, action)),
+            Self::Between(action, from, to) => {
+                write!(f, "{} {from} {to}", word(&PAIR_ACTIONS, action))
+            }
+            Self::Event(event) => f.write_str(word(&EVENTS, event)),
+            Self::Resync(u32::MAX) => f.write_str("resync"),
+            Self::Resync(steps) => write!(f, "resync {steps}"),
+            Self::Damage(path) => write!(f, "damage {path}"),
+        }
+    }
+}
+
+impl fmt::Display for FileScript {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+    }
+}
+
+impl FileStep {
+    fn parse(text: &str) -> Option<Self> {
+        let number = |text: &str| text.parse::<u8>().ok().map(u64::from);
+        Some(match text.split_whitespace().collect::<Vec<_>>()[..] {
+            ["write", path, at] => Self::On(PathAction::Write(number(at)?), path.into()),
+            ["truncate", path, size] => Self::On(PathAction::Truncate(number(size)?), path.into()),
+            ["resync"] => Self::Resync(u32::MAX),
+            ["resync", steps] => Self::Resync(steps.parse().ok()?),
+            ["damage", path] => Self::Damage(path.into()),
+            [word] => Self::Event(value(&EVENTS, word)?),
+            [word, path] => Self::On(value(&PATH_ACTIONS, word)?, path.into()),
+            [word, from, to] => Self::Between(value(&PAIR_ACTIONS, word)?, from.into(), to.into()),
+            _ => return None,
+        })
+    }
+}
+
+impl FromStr for FileScript {
+    type Err = String;
+
+    /// `#` begins a comment.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
+        let steps =
+            lines.flat_map(|line| line.split(';')).map(str::trim).filter(|it| !it.is_empty());
+        let parse = |step| {
+            FileStep::parse(step)
+                .ok_or_else(|| format!("`{step}` is no step: see scenarios/README.md"))
+        };
+        steps.map(parse).collect::<Result<_, _>>().map(Self)
+    }
+}

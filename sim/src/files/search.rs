@@ -1,0 +1,171 @@
+//! Looks for scripts that break a promise: all short ones, or long ones drawn from seeds.
+
+use havre_core::rng::Rng;
+
+use super::{
+    FileFault, FileRunOptions, run,
+    script::{
+        EVENTS, FileScript, FileStep, OPEN, PAIR_ACTIONS, PATH_ACTIONS, PairEvent, PathAction,
+    },
+};
+
+/// The paths of enumerated scripts: three names in a replicated directory, a directory below it,
+/// and an excluded one.
+const FEW_PATHS: [&str; 7] = ["a", "b", "c", "d", "d/a", "d/b", "x/a"];
+const MANY_PATHS: [&str; 16] = [
+    "a", "b", "c", "d", "d/a", "d/b", "d/c", "c/a", "c/b", "a/a", "d/c/a", "x/a", "x/b", "d/x",
+    "d/x/a", "c/a.tmp",
+];
+
+/// A script that breaks a promise.
+#[derive(Debug, Clone)]
+pub struct FileFinding {
+    pub script: FileScript,
+    pub options: FileRunOptions,
+    pub fault: FileFault,
+}
+
+/// How much a search has tried.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FileSearchTally {
+    pub runs: u64,
+    /// Calls of the application and steps of resyncs.
+    pub operations: u64,
+}
+
+/// Counts runs, and hands each finding to a function that says whether the search goes on.
+pub struct FileSearch<'a> {
+    pub tally: FileSearchTally,
+    options: FileRunOptions,
+    report: &'a mut dyn FnMut(FileFinding) -> bool,
+    goes_on: bool,
+}
+
+/// Every call of the application on these paths.
+fn calls(paths: &[&str]) -> Vec<FileStep> {
+    let writes = [PathAction::Write(0), PathAction::Write(13), PathAction::Truncate(0)];
+    let mut calls = Vec::new();
+    for path in paths.iter().chain(&[OPEN]).map(ToString::to_string) {
+        let actions = PATH_ACTIONS.iter().map(|(_, action)| *action).chain(writes);
+        calls.extend(actions.map(|action| FileStep::On(action, path.clone())));
+        for to in paths.iter().filter(|to| **to != path) {
+            let between = |(_, action)| FileStep::Between(action, path.clone(), to.to_string());
+            calls.extend(PAIR_ACTIONS.map(between));
+        }
+    }
+    calls
+}
+
+impl<'a> FileSearch<'a> {
+    pub fn new(options: FileRunOptions, report: &'a mut dyn FnMut(FileFinding) -> bool) -> Self {
+        Self { tally: FileSearchTally::default(), options, report, goes_on: true }
+    }
+
+    /// Returns the operations and steps of a run that keeps every promise.
+    fn attempt(&mut self, steps: Vec<FileStep>, options: FileRunOptions) -> Option<(u32, u32)> {
+        let script = FileScript(steps);
+        self.tally.runs += 1;
+        match run(&script, options) {
+            Ok(tally) => {
+                self.tally.operations += u64::from(tally.operations + tally.steps);
+                Some((tally.operations, tally.steps))
+            }
+            Err(fault) => {
+                self.goes_on &= (self.report)(shrunk(FileFinding { script, options, fault }));
+                None
+            }
+        }
+    }
+
+    /// Tries every sequence of up to `depth` possible calls, with the secondary in sync, away or
+    /// resynchronising, and that resync interrupted at every step. Of `parts` searches side by side,
+    /// this one is number `part`.
+    pub fn enumerate(&mut self, depth: usize, (part, parts): (usize, usize)) {
+        let calls = calls(&FEW_PATHS);
+        for first in calls.iter().skip(part).step_by(parts) {
+            self.extend(&mut vec![first.clone()], &calls, depth);
+        }
+    }
+
+    fn extend(&mut self, sequence: &mut Vec<FileStep>, calls: &[FileStep], depth: usize) {
+        let options = FileRunOptions { judges_every_step: false, ..self.options };
+        let away = [&[FileStep::Event(PairEvent::Away)], &sequence[..]].concat();
+        let possible = |(operations, _)| operations as usize == sequence.len();
+        if !self.goes_on || !self.attempt(away, options).is_some_and(possible) {
+            return;
+        }
+        for split in 0..=sequence.len() {
+            self.place(sequence.split_at(split), options);
+        }
+        for next in calls.iter().filter(|_| depth > 1) {
+            sequence.push(next.clone());
+            self.extend(sequence, calls, depth - 1);
+            sequence.pop();
+        }
+    }
+
+    /// Makes the first calls while the secondary is away, and the others at each step of its resync
+    /// and after it.
+    fn place(&mut self, (first, later): (&[FileStep], &[FileStep]), options: FileRunOptions) {
+        let [away, checkpoint] = [PairEvent::Away, PairEvent::Checkpoint].map(FileStep::Event);
+        let end = FileStep::Resync(u32::MAX);
+        let script = |steps, rest: &[FileStep]| {
+            let resync = [FileStep::Resync(steps), checkpoint.clone()];
+            [std::slice::from_ref(&away), first, &resync, later, rest].concat()
+        };
+        let Some((_, steps)) = self.attempt(script(u32::MAX, &[]), options) else { return };
+        for step in 1..=steps {
+            let endings = [vec![end.clone()], vec![away.clone()]];
+            if endings.iter().any(|rest| self.attempt(script(step, rest), options).is_none()) {
+                return;
+            }
+        }
+    }
+
+    /// Tries the script of a seed.
+    pub fn draw(&mut self, seed: u64) -> bool {
+        self.attempt(drawn(seed).0, FileRunOptions { seed, ..self.options });
+        self.goes_on
+    }
+}
+
+/// A script of many calls and faults. Each seed uses only some paths and kinds of call, so that the
+/// calls meet each other.
+pub fn drawn(seed: u64) -> FileScript {
+    let mut rng = Rng::new(seed);
+    let mut below = |count: usize| (rng.next_u64() % count as u64) as usize;
+    let mut paths: Vec<&str> = MANY_PATHS.into_iter().filter(|_| below(5) < 2).collect();
+    paths.extend([MANY_PATHS[below(4)], MANY_PATHS[below(6)]]);
+    let moves = 1 + below(4);
+    let step = |_| {
+        let (path, other) = (paths[below(paths.len())].into(), paths[below(paths.len())].into());
+        let subject = if below(8) == 0 { OPEN.to_owned() } else { String::clone(&path) };
+        match below(14 + moves) {
+            0 => FileStep::Event(EVENTS[below(EVENTS.len())].1),
+            1 => FileStep::Event([PairEvent::Away, PairEvent::Checkpoint][below(2)]),
+            2 | 3 => FileStep::Resync(1 + below(6) as u32),
+            4 if below(4) == 0 => FileStep::Damage(path),
+            4 => FileStep::On(PathAction::Truncate(below(16) as u64), subject),
+            5..=7 => FileStep::On(PathAction::Write(below(16) as u64), subject),
+            8..=12 => FileStep::On(PATH_ACTIONS[below(PATH_ACTIONS.len())].1, subject),
+            _ => FileStep::Between(PAIR_ACTIONS[below(PAIR_ACTIONS.len())].1, subject, other),
+        }
+    };
+    FileScript((0..80).map(step).collect())
+}
+
+/// Leaves out every step that the fault does not need.
+fn shrunk(mut finding: FileFinding) -> FileFinding {
+    finding.options.judges_every_step = true;
+    let mut index = finding.script.0.len();
+    while index > 0 {
+        index -= 1;
+        let mut script = finding.script.clone();
+        script.0.remove(index);
+        if let Err(fault) = run(&script, finding.options) {
+            index = script.0.len();
+            finding = FileFinding { script, fault, ..finding };
+        }
+    }
+    finding
+}
