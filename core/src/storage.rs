@@ -242,7 +242,9 @@ impl StorageMonitor {
         match (watched.health, &watched.failure) {
             (StorageHealth::Healthy, _) => None,
             (_, Some((error, _))) => Some(Impediment::DiskFailed { target, error: error.clone() }),
-            (_, None) => Some(Impediment::DiskStalled { target }),
+            (health, None) => {
+                Some(Impediment::DiskStalled { target, hung: health == StorageHealth::Hung })
+            }
         }
     }
 

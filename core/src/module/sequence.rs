@@ -148,6 +148,11 @@ impl RunningProcedure {
         self.waiting.as_ref().map(|(_, step)| step)
     }
 
+    /// What the step under way waits for.
+    pub fn awaited(&self) -> Option<Awaited> {
+        self.waiting.as_ref().map(|(awaited, _)| *awaited)
+    }
+
     /// Whether every step has ended.
     pub fn done(&self) -> bool {
         self.waiting.is_none() && self.steps.is_empty()

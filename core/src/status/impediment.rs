@@ -34,7 +34,11 @@ pub enum Impediment {
     /// A write or a sync has failed; `error` is the operating system's text.
     DiskFailed { target: StorageTarget, error: String },
     /// A probe has not been answered for several seconds.
-    DiskStalled { target: StorageTarget },
+    DiskStalled {
+        target: StorageTarget,
+        /// It has not been answered within `disktimeout` either.
+        hung: bool,
+    },
     /// The file system of this replicated directory or image has no free space or inodes.
     DiskFull { place: String },
     /// Commits of the application have been waiting for the secondary for several seconds.
@@ -55,6 +59,10 @@ impl Impediment {
         matches!(
             self,
             Self::DiskFailed { target: StorageTarget::DataDisk | StorageTarget::DataPath, .. }
+                | Self::DiskStalled {
+                    target: StorageTarget::DataDisk | StorageTarget::DataPath,
+                    hung: true
+                }
                 | Self::CannotGoOnAlone
         )
     }
@@ -66,7 +74,7 @@ impl fmt::Display for Impediment {
             Self::DiskFailed { target, error } => {
                 write!(f, "{target} has failed ({error}): repair or replace the disk")
             }
-            Self::DiskStalled { target } => write!(
+            Self::DiskStalled { target, .. } => write!(
                 f,
                 "{target} does not respond: check the disk, its controller, a file system freeze \
                  and virus scanners"

@@ -13,13 +13,13 @@ pub(super) fn of(l: Language, node: &str, impediment: &Impediment) -> (String, S
         Impediment::DiskFailed { target: StateDisk, error } => {
             (state_disk_failed(l, node, error), repair_disk(l, node))
         }
-        Impediment::DiskStalled { target: DataDisk } => {
+        Impediment::DiskStalled { target: DataDisk, .. } => {
             (data_disk_stalled(l, node), check_disk(l, node))
         }
-        Impediment::DiskStalled { target: StateDisk } => {
+        Impediment::DiskStalled { target: StateDisk, .. } => {
             (state_disk_stalled(l, node), check_disk(l, node))
         }
-        Impediment::DiskStalled { target: DataPath } => {
+        Impediment::DiskStalled { target: DataPath, .. } => {
             (access_stalled(l, node), check_scanner(l, node))
         }
         Impediment::DiskFull { place } => (disk_full(l, node, place), make_room(l, node)),

@@ -224,6 +224,8 @@ impl Mirror {
             self.promotion = PromotionStage::None;
         }
         let reason = self.runner.reason.clone();
+        // The start may have broken a disk, and then the secondary must keep its copy whole.
+        self.storage.demand_proof();
         let link = self.need_generation(now);
         self.transition(now, MirrorMode::Primary { link }, reason, out);
         self.secondary_heard(now, out);

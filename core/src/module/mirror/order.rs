@@ -3,6 +3,7 @@
 use super::{
     FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, RoleSearch,
     SWAP_LIMIT, SecondaryProgress, handback::PromotionStage, mode::StoppingSecondary,
+    primary::KILL_LIMIT,
 };
 use crate::{
     effect::ModuleOrder,
@@ -14,7 +15,7 @@ use crate::{
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::{DeferredRequest, ModuleKind},
-        sequence::{Goal, RunningProcedure},
+        sequence::{Awaited, Goal, RunningProcedure},
     },
     quorum,
     status::{OrderRefusal, State, StateReason, WaitReason},
@@ -292,6 +293,11 @@ impl Mirror {
         (self.stop_goal, self.leaving_is_forced) = (Some(StopGoal::Stop), true);
         self.failback = None;
         self.begin(now, procedure::force_stop(self.settings.shape, from), out);
+        if let Some(Awaited::Order(kill)) =
+            self.runner.sequence.as_ref().and_then(RunningProcedure::awaited)
+        {
+            self.blockable.insert(kill, now + KILL_LIMIT);
+        }
     }
 
     fn restart(&mut self, now: Instant, by: Actor, out: &mut Out<MirrorAction>) {

@@ -28,9 +28,9 @@ use crate::{
 /// before it.
 const PARTED: Duration = Duration::from_secs(2);
 
-/// How long a fence waits for the end of killed processes while a disk hangs. They cannot end
-/// before the disk answers, but they run no more code either.
-const KILL_LIMIT: Duration = Duration::from_secs(1);
+/// How long a fence or `forcestop` waits for the end of killed processes while a disk hangs. They
+/// cannot end before the disk answers, but they run no more code either.
+pub(super) const KILL_LIMIT: Duration = Duration::from_secs(1);
 
 impl Mirror {
     pub(super) fn link(&self) -> Option<SecondaryProgress> {

@@ -215,8 +215,8 @@ impl Mirror {
             }
             return;
         }
+        self.blockable.remove(&op);
         if self.fencing.remove(&op) {
-            self.blockable.remove(&op);
             if let Outcome::Failed(error) = &outcome {
                 self.notify(EventKind::Failure(format!("while fencing: {error}")), out);
             }
@@ -426,6 +426,7 @@ impl Mirror {
             Goal::Promoted => self.promoted(now, out),
             Goal::Vacated => {
                 self.application = false;
+                self.storage.demand_proof();
                 self.failback_begins(now);
                 if matches!(self.mode, MirrorMode::Promoting { .. }) {
                     self.promotion = PromotionStage::None;

@@ -106,7 +106,7 @@ impl Mirror {
     /// Whether a secondary may come. It gives its copy up for the resync, so it is not invited by a
     /// primary whose disks are in doubt.
     fn is_open(&self) -> bool {
-        let sound = self.is_healthy() && self.proof.is_none() && self.deferred.is_none();
+        let sound = self.storage.is_proven() && self.proof.is_none() && self.deferred.is_none();
         self.mode.source_link().is_some_and(|link| sound || link == SecondaryProgress::InSync)
     }
 
