@@ -114,6 +114,24 @@ mutants! {
     GenerationBegunEarly,
     /// A new primary acknowledges barriers before its generation is on record.
     BarrierBeforeGeneration,
+    /// The dirty regions of a file with several names go with the name that is removed.
+    FileMarksGoWithName,
+    /// A file that is changed through an excluded or removed name counts as not replicated.
+    FileHiddenNameIgnored,
+    /// New dirty regions are not appended to the write-intent log.
+    FileMarksNotLogged,
+    /// After a rename the secondary goes on using the directories that it keeps open.
+    FileRenameKeepsParents,
+    /// A resync writes into a file of the secondary that has other names there.
+    FileWrittenThroughLink,
+    /// A secondary does not mark what a resync brings beyond the primary's dirty regions.
+    FileResyncNotWidened,
+    /// A dirty item that the primary does not have counts as copied.
+    FileAbsentIsDone,
+    /// A secondary sends its dirty regions under one name of their file only.
+    FileOtherNamesNotSent,
+    /// A directory with excluded files keeps its name although the primary has a file there.
+    FileLeftoverBlocks,
     /// A node that was restored from a snapshot passes for one that was only switched off.
     SnapshotNotNoticed,
     /// A secondary does not keep what its primary has marked.

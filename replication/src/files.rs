@@ -9,6 +9,7 @@ pub mod encoder;
 pub mod exclusions;
 pub mod geometry;
 pub mod history;
+pub mod links;
 pub mod operation;
 pub mod quarantine;
 pub mod removal;

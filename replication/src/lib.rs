@@ -9,6 +9,7 @@
 //! | [`files::selection`] | chooses the dirty regions of an operation |
 //! | [`files::dirty_set`] | keeps them durable in the write-intent log |
 //! | [`files::history`] | remembers in memory what changed under each |
+//! | [`files::links`] | finds the other names of a file with several hard links |
 //! | [`files::encoder`] | turns an operation into the changes that the secondary gets |
 //! | [`files::apply`] | performs those changes on the secondary |
 //! | [`files::resync`] | makes the dirty regions equal |

@@ -33,6 +33,7 @@ mod filter_kernel;
 mod fs_operations;
 mod fs_random;
 mod fs_resume;
+mod fs_simulated;
 mod fs_support;
 mod health;
 mod health_curl;

@@ -1,5 +1,6 @@
 //! The commands of `havre-sim` that judge many runs, and the exit codes of all.
 
+pub mod directories;
 pub mod files;
 pub mod seeds;
 

@@ -11,4 +11,4 @@ pub mod script;
 pub mod search;
 pub mod tree;
 
-pub use pair::{FileFault, FileRunOptions, run};
+pub use pair::{FileFault, FileRunOptions, FileRunTally, run};

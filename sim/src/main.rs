@@ -1,4 +1,4 @@
-//! Command line of the simulator: `havre-sim run | fuzz | replay | shrink | explain`.
+//! Command line of the simulator: `havre-sim run | fuzz | files | replay | shrink | explain`.
 //!
 //! Exit codes: 0 as expected, 1 a property was violated, 2 wrong usage or scenario, 3
 //! inconclusive, 4 not deterministic, 5 failure of the simulator itself.
@@ -15,6 +15,7 @@ use clap::{Parser, Subcommand};
 use havre_sim::{
     command::{
         INCONCLUSIVE, INTERNAL, NOT_DETERMINISTIC, USAGE, VIOLATED,
+        directories::DirectoriesCommand,
         files::{ScenarioBatch, scenario_files},
         seeds::{FuzzLimits, fuzz_seeds, origin, shrink_seed},
         usage, with_results,
@@ -111,6 +112,9 @@ enum SimulatorCommand {
         #[command(flatten)]
         reports: RunResultArguments,
     },
+    /// Runs the data path of directories on simulated file systems.
+    #[command(subcommand)]
+    Files(DirectoriesCommand),
     /// Runs one seed twice and shows its timeline; or repeats what a real node did.
     #[command(after_help = REPLAY_EXAMPLES)]
     Replay {
@@ -218,6 +222,7 @@ fn main() -> ExitCode {
 fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
     let recipe = |liveness| PlanRecipe { subject, ending: ending(liveness) };
     match command {
+        SimulatorCommand::Files(command) => command.perform(),
         SimulatorCommand::Run { paths, engine, runs, seed, reports } => {
             let batch = ScenarioBatch { engine, runs, base: seed };
             with_results(&reports, engine.name(), |results| batch.run(&paths, results))

@@ -86,7 +86,8 @@ pub(crate) fn recipe(mutant: Mutant) -> PlanRecipe {
 
 /// The planted bugs that random plans show.
 fn by_seed() -> impl Iterator<Item = &'static Mutant> {
-    Mutant::ALL.iter().filter(|mutant| !by_scenario(mutant))
+    // Those of the data path of directories are in `files.rs`.
+    Mutant::ALL.iter().filter(|mutant| !by_scenario(mutant) && !mutant.name().starts_with("File"))
 }
 
 fn run(recipe: PlanRecipe, mutant: Option<Mutant>, seed: u64) -> RunReport {

@@ -5,6 +5,7 @@ mod detects;
 mod determinism;
 mod exhaustive;
 mod farm;
+mod files;
 mod handover;
 mod incident;
 mod modules;

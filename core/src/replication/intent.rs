@@ -33,7 +33,7 @@ impl MarkId {
 pub struct BatchId(pub u64);
 
 /// Marks that one change may carry.
-pub const MARKS_PER_CHANGE_MAX: usize = 4;
+pub const MARKS_PER_CHANGE_MAX: usize = 7;
 
 /// Marks remembered one by one; beyond it the whole copy is marked.
 pub const MARKS_MAX: usize = 1 << 20;

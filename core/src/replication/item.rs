@@ -5,8 +5,8 @@
 //! each other so that few marks suffice:
 //!
 //! * `Entries` of a directory: names, kinds, attributes of all entries, the first region of each
-//!   regular file directly in it, and whole subdirectories that the target lacks. Hence what is
-//!   created under an active mark of its directory needs no mark of its own.
+//!   regular file directly in it. Hence what is created under an active mark of its directory
+//!   needs no mark of its own. A target that lacks more marks that itself before it asks for it.
 //! * `Tree`: the same for everything below, and all regions of all files.
 //! * `Region`: one stretch of [`REGION_BYTES`] of a file, with the file's size and attributes.
 //! * `File`: all regions.
@@ -149,6 +149,18 @@ pub enum ResyncStep {
     },
     /// The content is complete: set size and attributes.
     Finish { file: Location, size: u64, attributes: ComparedAttributes },
+    /// The source has nothing at this place. This step and the following ones exist from version 4
+    /// of the stream on. There the target leaves a listed file with several names alone, and does
+    /// not let `Compare` find one.
+    Remove { at: Location },
+    /// Names that a file with several names has, before the first `Link` of that file.
+    Names { identity: u64, names: Vec<Location> },
+    /// `at` is a name of that file, which is no directory; the payload holds its extended
+    /// attributes. Asks: [`StepAnswer::Wanted`], where a comparison is that of all regions, or
+    /// [`StepAnswer::Absent`].
+    Link { at: Location, identity: u64, entry: ListedEntry },
+    /// As `Compare`, for a name that `Link` has been sent for.
+    CompareLinked { file: Location, size: u64, index: u32, digests: Vec<Digest> },
 }
 
 /// What the target says to a step that asks.
@@ -191,6 +203,18 @@ impl MarkedItem {
         Ok(item)
     }
 
+    /// The same kind of item at another place.
+    #[must_use]
+    pub const fn at(&self, place: Location) -> Self {
+        match *self {
+            Self::Region { index, .. } => Self::Region { file: place, index },
+            Self::File { .. } => Self::File { file: place },
+            Self::Attributes { .. } => Self::Attributes { at: place },
+            Self::Entries { .. } => Self::Entries { directory: place },
+            Self::Tree { .. } => Self::Tree { directory: place },
+        }
+    }
+
     pub const fn place(&self) -> &Location {
         match self {
             Self::Region { file, .. } | Self::File { file } => file,
@@ -208,7 +232,14 @@ impl ResyncStep {
 
     /// Whether the target must send a [`StepAnswer`].
     pub const fn asks(&self) -> bool {
-        matches!(self, Self::List { .. } | Self::Inspect { .. } | Self::Compare { .. })
+        matches!(
+            self,
+            Self::List { .. }
+                | Self::Inspect { .. }
+                | Self::Compare { .. }
+                | Self::Link { .. }
+                | Self::CompareLinked { .. }
+        )
     }
 
     /// Decodes and checks.
@@ -227,7 +258,8 @@ impl ResyncStep {
                 }
                 entries.iter().try_for_each(|entry| entry.check(true))?;
             }
-            Self::Inspect { entry, .. } => entry.check(false)?,
+            Self::Inspect { entry, .. } | Self::Link { entry, .. } => entry.check(false)?,
+            Self::Names { names, .. } => names.iter().try_for_each(Location::check)?,
             Self::Zero { len, .. } if *len > REGION_BYTES => {
                 return Err(RecordError::Range { field: "len" });
             }
@@ -237,7 +269,7 @@ impl ResyncStep {
                 check_range(*size, 0)?;
                 attributes.check()?;
             }
-            Self::Compare { digests, .. } => {
+            Self::Compare { digests, .. } | Self::CompareLinked { digests, .. } => {
                 if digests.len() as u64 > REGION_BYTES / BLOCK_BYTES {
                     return Err(RecordError::Range { field: "digests" });
                 }
@@ -245,6 +277,7 @@ impl ResyncStep {
             Self::Renamed { .. }
             | Self::Linked { .. }
             | Self::Create { .. }
+            | Self::Remove { .. }
             | Self::Xattrs { .. } => {}
         }
         Ok(step)
@@ -254,8 +287,13 @@ impl ResyncStep {
         match self {
             Self::Renamed { from, to } | Self::Linked { from, to } => [Some(from), Some(to)],
             Self::List { directory, .. } => [Some(directory), None],
-            Self::Inspect { at, .. } | Self::Xattrs { at } => [Some(at), None],
+            Self::Inspect { at, .. }
+            | Self::Xattrs { at }
+            | Self::Remove { at }
+            | Self::Link { at, .. } => [Some(at), None],
+            Self::Names { .. } => [None, None],
             Self::Compare { file, .. }
+            | Self::CompareLinked { file, .. }
             | Self::Create { file }
             | Self::Write { file, .. }
             | Self::Zero { file, .. }

@@ -384,6 +384,18 @@ impl ReplicatedChange {
         matches!(self, Self::Sync { .. })
     }
 
+    /// What this change sets an attribute of, if it does.
+    pub const fn attribute_target(&self) -> Option<&AttributeTarget> {
+        match self {
+            Self::SetMode { target, .. }
+            | Self::SetOwner { target, .. }
+            | Self::SetTimes { target, .. }
+            | Self::SetXattr { target, .. }
+            | Self::RemoveXattr { target, .. } => Some(target),
+            _ => None,
+        }
+    }
+
     fn check(&self) -> Result<(), RecordError> {
         for location in self.locations().into_iter().flatten() {
             location.check()?;

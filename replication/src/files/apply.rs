@@ -12,11 +12,21 @@ use std::{
     sync::Arc,
 };
 
-use havre_core::replication::record::{
-    AccessRights, AttributeTarget, FileId, Location, NodeKind, RenameMode, ReplicatedChange,
+use havre_core::{
+    mutant::{self, Mutant},
+    replication::{
+        item::MarkedItem,
+        record::{
+            AccessRights, AttributeTarget, FileId, Location, NodeKind, RenameMode, ReplicatedChange,
+        },
+    },
 };
 
-use super::{directories::ReplicatedDirectories, removal};
+use super::{
+    directories::ReplicatedDirectories,
+    dirty_set::{DirtySet, OwnMark},
+    removal,
+};
 use crate::fs::{EntryOf, FileHandle, Handle, ITSELF, InodeKind, NewEntry, OpenFor, found};
 
 mod attributes;
@@ -46,6 +56,7 @@ pub struct ChangeApplier {
     /// its replicated directory.
     stashed: HashMap<FileId, u8>,
     open_max: usize,
+    leftovers: Vec<Location>,
 }
 
 impl ChangeApplier {
@@ -53,7 +64,13 @@ impl ChangeApplier {
     /// are stashed once more than `open_max` files are open.
     pub fn new(places: ReplicatedDirectories, open_max: usize) -> Self {
         places.roots().for_each(|root| root.drop_stashed(None));
-        Self { places, files: HashMap::new(), stashed: HashMap::new(), open_max }
+        Self {
+            places,
+            files: HashMap::new(),
+            stashed: HashMap::new(),
+            open_max,
+            leftovers: Vec::new(),
+        }
     }
 
     /// Drops every binding: a new connection begins.
@@ -76,6 +93,16 @@ impl ChangeApplier {
         }
         let stashed = |root: &u8| self.places.root(*root)?.open_stashed(id.0);
         self.stashed.get(&id).map(stashed).transpose()
+    }
+
+    /// Marks the directories that have stayed because they hold excluded files. If this node
+    /// becomes primary, its secondary must get them again.
+    pub fn mark_leftovers(&mut self, dirty: &mut DirtySet) -> Result<(), String> {
+        if self.leftovers.is_empty() {
+            return Ok(());
+        }
+        let trees = self.leftovers.drain(..).map(|directory| MarkedItem::Tree { directory });
+        dirty.persist_own(trees, OwnMark::Leftover)
     }
 
     /// Performs one change; `payload` are the bytes of a write.
@@ -131,7 +158,11 @@ impl ChangeApplier {
                 let (dir, name) = self.places.parent(location)?;
                 unless_missing(dir.unlink(name))
             }
-            ReplicatedChange::RemoveDirectory { location } => self.remove(location).map(drop),
+            ReplicatedChange::RemoveDirectory { location } => {
+                let stays = !self.remove(location)?;
+                self.leftovers.extend(stays.then(|| location.clone()));
+                Ok(())
+            }
             ReplicatedChange::Rename { from, to, mode } => self.rename(from, to, *mode),
             ReplicatedChange::Link { from, to } => self.link(from, to),
             ReplicatedChange::SetMode { target, .. }
@@ -304,7 +335,9 @@ impl ChangeApplier {
             }
             other => unless_missing(other),
         };
-        self.places.forget_parents();
+        if !mutant::active(Mutant::FileRenameKeepsParents) {
+            self.places.forget_parents();
+        }
         done
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use havre_core::replication::record::{AttributeTarget, FileId, ReplicatedChange};
+use havre_core::replication::record::{AttributeTarget, FileId, Location, ReplicatedChange};
 
 /// Files bound at once; the one unused for longest is closed for another.
 const BOUND_MAX: usize = 4_096;
@@ -17,8 +17,10 @@ pub const fn global(root: u8, id: FileId) -> FileId {
     FileId(id.0 | (root as u64) << ROOT_SHIFT)
 }
 
-/// Applies `map` to every file id that a change names.
-pub(super) fn map_ids(change: &mut ReplicatedChange, map: impl Fn(FileId) -> FileId) {
+/// Gives every file id of a change its name on the stream. `place` replaces the path whose
+/// attributes it changes.
+pub(super) fn for_stream(change: &mut ReplicatedChange, root: u8, place: Option<&Location>) {
+    let map = |id| global(root, id);
     match change {
         ReplicatedChange::Open { id, .. }
         | ReplicatedChange::Close { id }
@@ -37,11 +39,10 @@ pub(super) fn map_ids(change: &mut ReplicatedChange, map: impl Fn(FileId) -> Fil
         | ReplicatedChange::SetTimes { target, .. }
         | ReplicatedChange::SetXattr { target, .. }
         | ReplicatedChange::RemoveXattr { target, .. }
-        | ReplicatedChange::Sync { target: Some(target) } => {
-            if let AttributeTarget::Id(id) = target {
-                *id = map(*id);
-            }
-        }
+        | ReplicatedChange::Sync { target: Some(target) } => match target {
+            AttributeTarget::Id(id) => *id = map(*id),
+            AttributeTarget::Path(known) => place.into_iter().for_each(|it| known.clone_from(it)),
+        },
         _ => {}
     }
 }

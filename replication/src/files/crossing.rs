@@ -11,7 +11,7 @@ use havre_core::replication::{
 };
 
 use super::directories::ReplicatedDirectories;
-use crate::fs::{ITSELF, InodeKind, InodeStatus, OpenFor, Xattrs};
+use crate::fs::{ACCESS_ACL, ITSELF, InodeKind, InodeStatus, OpenFor, Xattrs};
 
 /// Regions of the largest file that is shipped within one change.
 const REGIONS_MAX: u32 = 2;
@@ -70,7 +70,7 @@ fn arrival(places: &ReplicatedDirectories, to: &Location) -> Option<Crossing> {
             crossing.payload.truncate(read);
             crossing.file(to, &status, file.xattrs(ITSELF).ok()?)?;
         }
-        InodeKind::Symlink => {
+        InodeKind::Symlink if status.links == 1 && dir.xattrs(name).ok()?.is_empty() => {
             let (location, target) = (to.clone(), dir.read_link(name).ok()?);
             let (uid, gid) = (status.attributes.uid, status.attributes.gid);
             crossing.changes.push(ReplicatedChange::Symlink { location, target, uid, gid });
@@ -95,6 +95,9 @@ impl Crossing {
             let len = u32::try_from(self.payload.len()).ok()?;
             self.changes.push(ReplicatedChange::Write { id, offset: 0, len });
         }
+        // The new file inherits from its directory, which the moved one has not done.
+        let name = ACCESS_ACL.to_vec();
+        self.changes.push(ReplicatedChange::RemoveXattr { target: target(), name });
         for (name, value) in xattrs {
             self.changes.push(ReplicatedChange::SetXattr { target: target(), name, value });
         }

@@ -14,11 +14,16 @@ use std::{
     collections::{BTreeMap, HashMap},
     fmt::Debug,
     io,
+    iter::successors,
 };
 
-use havre_core::replication::{
-    intent::MarkId,
-    item::{MarkedItem, ResyncStep},
+use havre_core::{
+    mutant::{self, Mutant},
+    replication::{
+        intent::MarkId,
+        item::{MarkedItem, ResyncStep},
+        record::Location,
+    },
 };
 
 /// Hints kept at most; without them renamed directories are copied.
@@ -59,6 +64,15 @@ pub trait IntentLog: Debug + Send {
     fn replace(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError>;
 }
 
+/// Why a secondary has set a mark itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OwnMark {
+    /// The resync copies more than the primary's marks promise. It lasts until the resync has ended.
+    Resync,
+    /// A directory has stayed because it holds excluded files. It lasts until the next resync.
+    Leftover,
+}
+
 /// The marks of one module on this node.
 #[derive(Debug)]
 pub struct DirtySet {
@@ -68,6 +82,8 @@ pub struct DirtySet {
     /// Marks in the log, except those that are cleared here and would come back after a crash.
     marked: BTreeMap<MarkId, ()>,
     everything: bool,
+    /// Marks that a secondary has set for its own reasons, so that its primary cannot clear them.
+    own: HashMap<MarkId, OwnMark>,
     hints: Vec<ResyncStep>,
     hints_logged: usize,
     /// What the marks were made for; `None`: the log does not say.
@@ -95,6 +111,7 @@ impl DirtySet {
             items: HashMap::new(),
             marked: BTreeMap::new(),
             everything: false,
+            own: HashMap::new(),
             hints: Vec::new(),
             hints_logged: 0,
             scope: None,
@@ -207,6 +224,56 @@ impl DirtySet {
         self.ids.contains_key(item)
     }
 
+    /// Every item that is marked or about to be.
+    pub fn items(&self) -> impl Iterator<Item = &MarkedItem> {
+        self.ids.keys()
+    }
+
+    /// Whether a durable mark covers all that is at or below a place.
+    pub(super) fn covers(&self, place: &Location) -> bool {
+        let mut places = successors(Some(place.clone()), |at| Some(at.split()?.0));
+        self.everything || places.any(|directory| self.is_marked(&MarkedItem::Tree { directory }))
+    }
+
+    /// Makes marks of the secondary's own durable.
+    pub fn persist_own(
+        &mut self,
+        items: impl IntoIterator<Item = MarkedItem>,
+        why: OwnMark,
+    ) -> Result<(), String> {
+        let needed = |item: &MarkedItem| why == OwnMark::Leftover || !self.covers(item.place());
+        let items: Vec<MarkedItem> = items.into_iter().filter(needed).collect();
+        let marks: Vec<MarkId> = items.into_iter().map(|item| self.id(item)).collect();
+        for mark in &marks {
+            let known = self.own.entry(*mark).or_insert(why);
+            *known = why.max(*known);
+        }
+        let is_new = |mark| !self.marked.contains_key(mark);
+        if marks.iter().any(is_new) { self.persist(&marks) } else { Ok(()) }
+    }
+
+    /// Makes marks of the primary durable on the secondary.
+    pub fn persist_told(&mut self, marks: &[MarkId]) -> Result<(), String> {
+        for mark in marks {
+            if self.own.get(mark) == Some(&OwnMark::Resync) {
+                self.own.remove(mark);
+            }
+        }
+        self.persist(marks)
+    }
+
+    /// The primary has cleared these marks.
+    pub fn clear_told(&mut self, marks: &[MarkId]) {
+        let told = marks.iter().filter(|mark| !self.own.contains_key(mark));
+        self.clear_now(&told.copied().collect::<Vec<_>>());
+    }
+
+    /// The resync has ended, and all that it has copied is durable.
+    pub fn resync_ended(&mut self) {
+        let ended = self.own.iter().filter(|(_, why)| **why == OwnMark::Resync);
+        self.clear_now(&ended.map(|(mark, _)| *mark).collect::<Vec<_>>());
+    }
+
     /// Whether the whole copy is marked.
     pub const fn is_everything(&self) -> bool {
         self.everything
@@ -244,6 +311,9 @@ impl DirtySet {
         for hint in &self.hints[self.hints_logged..] {
             records.push(tagged(TAG_HINT, &hint.encode()));
         }
+        if mutant::active(Mutant::FileMarksNotLogged) {
+            records.clear();
+        }
         let appended = if self.unsure { Err(AppendError::Full) } else { self.log.append(&records) };
         let written = match appended {
             Err(AppendError::Full) => self.snapshot(),
@@ -272,6 +342,7 @@ impl DirtySet {
 
     fn clear_beyond(&mut self, marks: &[MarkId], stale_max: usize) {
         for id in marks {
+            self.own.remove(id);
             if self.marked.remove(id).is_some() {
                 self.stale += 1;
             }

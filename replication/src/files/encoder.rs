@@ -9,10 +9,11 @@ use havre_core::replication::{
 };
 
 use super::{
-    bindings::{BoundFiles, CrossingCount, global, map_ids},
+    bindings::{BoundFiles, CrossingCount, for_stream, global},
     crossing::{self, Crossing, crosses},
     directories::ReplicatedDirectories,
-    operation::{ApplicationFiles, FileOperation},
+    links::LinkIndex,
+    operation::{ApplicationFiles, FileOperation, FileReference},
 };
 
 /// Knows which files the secondary holds open in the present stream.
@@ -28,6 +29,8 @@ struct ShippedContext {
     opens: Vec<ReplicatedChange>,
     /// The count of crossed names when the change was submitted.
     names: CrossingCount,
+    /// The replicated name of a file that the application has reached by an excluded one.
+    hidden_name: Option<Location>,
     /// Shipped in place of the change.
     instead: Option<Crossing>,
     /// Follows the change.
@@ -55,11 +58,21 @@ impl ChangeEncoder {
         ticket: RequestTicket,
         operation: FileOperation<'_>,
         files: &mut dyn ApplicationFiles,
+        links: &mut LinkIndex,
         places: &ReplicatedDirectories,
     ) {
         let mut prefix = ShippedContext { names: self.bound.names(), ..ShippedContext::default() };
         let (root, last) = (operation.root, operation.last_name_of);
         prefix.orphan = last.map(|id| global(root, id));
+        // A file that was bound before it lost its name stays bound.
+        let is_bound = |file: &FileReference| {
+            file.location.is_none() && self.bound.contains(global(root, file.id))
+        };
+        let is_due = !operation.file.is_some_and(is_bound)
+            && !operation.changes.iter().all(ReplicatedChange::is_barrier);
+        let hidden = if is_due { links.hidden_name(places, files, operation) } else { Ok(None) };
+        let is_unreadable = hidden.is_err();
+        prefix.hidden_name = hidden.unwrap_or_default();
         for id in operation
             .changes
             .iter()
@@ -67,10 +80,15 @@ impl ChangeEncoder {
             .chain(last)
         {
             let name = global(root, id);
-            if self.bound.contains(name) {
+            // It may have been bound by its excluded name, which binds nothing there.
+            let hidden = prefix
+                .hidden_name
+                .as_ref()
+                .filter(|_| operation.file.is_some_and(|it| it.id == id));
+            if self.bound.contains(name) && hidden.is_none() {
                 continue;
             }
-            match files.location(id) {
+            match hidden.cloned().or_else(|| files.location(id)) {
                 Some(location) => prefix.opens.push(ReplicatedChange::Open { id: name, location }),
                 None => prefix.impossible = true,
             }
@@ -82,8 +100,12 @@ impl ChangeEncoder {
             ReplicatedChange::Link { from, to } => excluded(from) && !excluded(to),
             _ => false,
         };
-        prefix.impossible |= operation.changes.iter().any(arrives);
-        if !prefix.opens.is_empty() || prefix.orphan.is_some() || prefix.impossible {
+        prefix.impossible |= operation.changes.iter().any(arrives) || is_unreadable;
+        if !prefix.opens.is_empty()
+            || prefix.orphan.is_some()
+            || prefix.impossible
+            || prefix.hidden_name.is_some()
+        {
             self.prefixes.insert(ticket, prefix);
         }
     }
@@ -173,7 +195,7 @@ impl ChangeEncoder {
         }
         for change in changes {
             let mut change = change.clone();
-            map_ids(&mut change, |id| global(root, id));
+            for_stream(&mut change, root, prefix.hidden_name.as_ref());
             if let ReplicatedChange::Create { id, .. } | ReplicatedChange::Temporary { id, .. } =
                 &change
             {

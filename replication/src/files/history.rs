@@ -1,13 +1,13 @@
 //! What a source knows of its marks beyond the mark log: when the last change under each was made,
-//! and which pages of a region changed. It saves comparing and copying twice; it is in memory
-//! only, and without it everything under a mark is compared.
+//! and which pages of a region or names of a directory changed. It saves comparing and copying
+//! twice; it is in memory only, and without it everything under a mark is compared.
 //!
 //! The pages of a region are known while every difference that its mark stands for was made by this
 //! data path and kept from the target. What was shipped has most likely arrived, so comparing it is
 //! cheaper than sending it again. See docs/adr/0015-known-pages-are-sent.md.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     ops::Range,
     sync::{
         Arc,
@@ -17,13 +17,18 @@ use std::{
 
 use havre_core::replication::{intent::MarkId, item::MarkedItem};
 
-use super::geometry::{FileGeometry, PAGES_MAX as PAGES};
+use super::{
+    geometry::{FileGeometry, PAGES_MAX as PAGES},
+    operation::FileOperation,
+};
 
 #[cfg(test)]
 mod tests;
 
 /// Marks from which on the pages of further regions are not noted: 512 GiB, in 24 MiB of memory.
 const REGIONS_MAX: usize = 1 << 17;
+/// Changed names that are noted in all; directories with further ones are listed completely.
+const NAMES_MAX: usize = 1 << 18;
 
 /// Number of a change among those of one data path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -76,12 +81,14 @@ pub struct CopyOrder {
     pub changed: ChangeCount,
     /// All that differs in a region; `None`: it must be compared.
     pub pages: Option<ChangedPages>,
+    /// All entries of a directory that differ; `None`: it must be listed.
+    pub names: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl From<MarkedItem> for CopyOrder {
     /// An item that is compared, whatever was copied before.
     fn from(item: MarkedItem) -> Self {
-        Self { item, changed: ChangeCount(u64::MAX), pages: None }
+        Self { item, changed: ChangeCount(u64::MAX), pages: None, names: None }
     }
 }
 
@@ -89,7 +96,9 @@ impl From<MarkedItem> for CopyOrder {
 struct MarkHistory {
     changed: ChangeCount,
     pages: Option<ChangedPages>,
-    /// `pages` are those since a copy began, and are all only if that copy arrives.
+    names: Option<BTreeSet<Vec<u8>>>,
+    /// `pages` and `names` list only changes since a copy began. If that copy is lost, everything
+    /// under the mark must be compared.
     relies_on_copy: bool,
 }
 
@@ -99,6 +108,8 @@ pub struct MarkedChanges {
     geometry: FileGeometry,
     counter: ChangeCounter,
     marks: HashMap<MarkId, MarkHistory>,
+    /// How many names all marks hold.
+    names: usize,
 }
 
 impl MarkedChanges {
@@ -117,8 +128,26 @@ impl MarkedChanges {
 
     /// A change is about to bring a mark that is not set: nothing differs on its account yet.
     pub fn begin(&mut self, mark: MarkId, item: &MarkedItem) {
-        let pages = self.no_pages(item);
-        self.marks.entry(mark).or_insert(MarkHistory { pages, ..MarkHistory::default() });
+        let (pages, names) = (self.no_pages(item), no_names(item));
+        self.marks.entry(mark).or_insert(MarkHistory { pages, names, ..MarkHistory::default() });
+    }
+
+    /// An operation was applied that is not shipped.
+    pub fn applied(&mut self, mark: MarkId, item: &MarkedItem, operation: FileOperation<'_>) {
+        self.changed(mark, item, operation.range);
+        let Some(MarkHistory { names: known @ Some(_), .. }) = self.marks.get_mut(&mark) else {
+            return;
+        };
+        let places = operation.changes.iter().flat_map(|change| change.locations()).flatten();
+        let places = places.chain(operation.file.and_then(|file| file.location.as_ref()));
+        for (directory, name) in places.filter_map(|place| place.split()) {
+            if let Some(names) = known.as_mut().filter(|_| directory == *item.place()) {
+                self.names += usize::from(names.insert(name.to_vec()));
+            }
+        }
+        if self.names > NAMES_MAX {
+            self.names -= known.take().map_or(0, |names| names.len());
+        }
     }
 
     /// A change was made that is not shipped. `bytes`: of the file, if its content changed.
@@ -139,13 +168,16 @@ impl MarkedChanges {
     /// Anything may differ under a mark as of now, whatever was copied so far.
     pub fn doubt(&mut self, mark: MarkId) {
         let changed = self.counter.count();
+        self.forget(mark);
         self.marks.insert(mark, MarkHistory { changed, ..MarkHistory::default() });
     }
 
     /// A mark was cleared, or a change under it was shipped, or the target has named it.
     pub fn forget(&mut self, mark: MarkId) {
-        if !self.marks.is_empty() {
-            self.marks.remove(&mark);
+        if !self.marks.is_empty()
+            && let Some(history) = self.marks.remove(&mark)
+        {
+            self.names -= history.name_count();
         }
     }
 
@@ -155,11 +187,24 @@ impl MarkedChanges {
         let history = self.marks.entry(mark).or_default();
         history.relies_on_copy = true;
         let pages = std::mem::replace(&mut history.pages, none);
-        CopyOrder { item, changed: history.changed, pages }
+        self.names -= history.name_count();
+        let names = std::mem::replace(&mut history.names, no_names(&item));
+        CopyOrder { item, changed: history.changed, pages, names }
     }
 
     /// What was sent may not have arrived.
     pub fn discard(&mut self) {
         self.marks.retain(|_, history| !history.relies_on_copy);
+        self.names = self.marks.values().map(MarkHistory::name_count).sum();
     }
+}
+
+impl MarkHistory {
+    fn name_count(&self) -> usize {
+        self.names.as_ref().map_or(0, BTreeSet::len)
+    }
+}
+
+fn no_names(item: &MarkedItem) -> Option<BTreeSet<Vec<u8>>> {
+    matches!(item, MarkedItem::Entries { .. }).then(BTreeSet::new)
 }

@@ -6,17 +6,21 @@
 
 use std::{collections::HashMap, iter::successors};
 
-use havre_core::replication::{
-    intent::{MARKS_PER_CHANGE_MAX, MarkSet},
-    item::{MarkedItem, ResyncStep},
-    record::{AttributeTarget, FileId, Location, RenameMode, ReplicatedChange},
+use havre_core::{
+    mutant::{self, Mutant},
+    replication::{
+        intent::{MARKS_PER_CHANGE_MAX, MarkSet},
+        item::{MarkedItem, ResyncStep},
+        record::{AttributeTarget, FileId, Location, RenameMode, ReplicatedChange},
+    },
 };
 
 use super::{
     bindings::global,
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
-    operation::{ApplicationFiles, FileOperation, FileReference},
+    links::LinkIndex,
+    operation::{ApplicationFiles, FileOperation, FileReference, UnlinkedFile},
 };
 use crate::fs::InodeKind;
 
@@ -41,6 +45,7 @@ pub struct SelectionContext<'a> {
     pub places: &'a ReplicatedDirectories,
     /// Of the mount from which the operation comes.
     pub files: &'a mut dyn ApplicationFiles,
+    pub links: &'a mut LinkIndex,
     pub root: u8,
     /// Whether no peer is connected.
     pub alone: bool,
@@ -54,11 +59,19 @@ impl DirtySelection {
         operation: FileOperation<'_>,
     ) -> MarkSet {
         let mut items: Vec<MarkedItem> = Vec::new();
+        let reference = scene.add_hidden(operation, &mut items);
+        let operation = FileOperation { file: reference.as_ref().or(operation.file), ..operation };
         for change in operation.changes {
+            scene.links.names_change(scene.places, change);
             self.add(scene, operation, change, &mut items);
         }
         let places = &scene.places;
-        items.retain(|item| item.place().path.is_empty() || !places.excludes(item.place()));
+        let is_directory = |item: &MarkedItem| match item {
+            MarkedItem::Entries { .. } | MarkedItem::Tree { .. } => true,
+            MarkedItem::Region { .. } | MarkedItem::File { .. } => false,
+            MarkedItem::Attributes { at } => places.is_directory(at) != Some(false),
+        };
+        items.retain(|item| !places.excludes_as(item.place(), || is_directory(item)));
         items.sort();
         items.dedup();
         if items.len() > MARKS_PER_CHANGE_MAX {
@@ -93,7 +106,8 @@ impl DirtySelection {
                     self.made.insert(global(scene.root, *id), directory);
                 }
             }
-            ReplicatedChange::LinkOpen { location, .. } => {
+            ReplicatedChange::LinkOpen { id, location } => {
+                items.extend(scene.somewhere(*id));
                 items.extend(entries_of(location));
                 items.push(MarkedItem::File { file: location.clone() });
             }
@@ -103,7 +117,7 @@ impl DirtySelection {
             | ReplicatedChange::RemoveDirectory { location } => items.extend(entries_of(location)),
             ReplicatedChange::Unlink { location } => {
                 items.extend(entries_of(location));
-                scene.add_unnamed(operation, location, items);
+                scene.add_unnamed(operation.unlinked, location, items);
             }
             ReplicatedChange::Rename { from, to, mode } => {
                 scene.add_renamed(operation, (from, to), *mode, items);
@@ -177,6 +191,56 @@ impl SelectionContext<'_> {
         (self.names(file) > 0).then(|| self.everything())
     }
 
+    /// Marks the attributes of a file that the application has reached by an excluded name under a
+    /// replicated one. Returns the file with that name, for its regions.
+    fn add_hidden(
+        &mut self,
+        operation: FileOperation<'_>,
+        items: &mut Vec<MarkedItem>,
+    ) -> Option<FileReference> {
+        let sets_attribute = operation.changes.iter().any(|it| it.attribute_target().is_some());
+        // The kernel sets the times of each file that loses a name, which is not worth a walk.
+        let is_nameless = operation.file.is_some_and(|file| file.location.is_none());
+        if operation.range.is_none() && (is_nameless || !sets_attribute) {
+            return None;
+        }
+        let name = self.links.hidden_name(self.places, self.files, operation);
+        let name = name.inspect_err(|_| items.push(self.everything())).ok()??;
+        items.extend(sets_attribute.then(|| MarkedItem::Attributes { at: name.clone() }));
+        operation.file.map(|file| FileReference { location: Some(name), ..file.clone() })
+    }
+
+    /// Marks what may differ once an entry, or a part of the tree below it, is not replicated any
+    /// more. Its files may have other names that are.
+    fn add_departed(&self, place: &Location, items: &mut Vec<MarkedItem>) {
+        let status =
+            self.places.status(place).ok().flatten().filter(|_| !self.places.excludes(place));
+        match status {
+            Some(status) if status.kind == InodeKind::Directory => {
+                let prefix = place.join(b"").path;
+                let is_below = |item: &MarkedItem| {
+                    let at = item.place();
+                    at.root == place.root && at.path.starts_with(&prefix)
+                };
+                if self.is_in_dirty_tree(&place.join(b"-")) || self.table.items().any(is_below) {
+                    items.push(self.everything());
+                }
+            }
+            Some(status) if status.is_linked() => {
+                let file = UnlinkedFile { size: status.size, stays: true, other: None };
+                self.add_unnamed(Some(&file), place, items);
+            }
+            _ => {}
+        }
+    }
+
+    /// After a rename of a directory, its `Tree` covers files whose own marks bear the old names.
+    fn is_in_dirty_tree(&self, name: &Location) -> bool {
+        let above = |place: &Location| place.split().map(|(directory, _)| directory);
+        let mut directories = successors(above(name), above);
+        directories.any(|directory| self.table.knows(&MarkedItem::Tree { directory }))
+    }
+
     fn add_renamed(
         &mut self,
         operation: FileOperation<'_>,
@@ -186,7 +250,13 @@ impl SelectionContext<'_> {
     ) {
         items.extend(entries_of(from));
         items.extend(entries_of(to));
-        self.add_unnamed(operation, to, items);
+        if mode != RenameMode::Exchange {
+            self.add_unnamed(operation.unlinked, to, items);
+        }
+        if self.places.crosses(from, to, mode) {
+            self.add_departed(from, items);
+            self.add_departed(to, items);
+        }
         // The old name too: whatever takes it next must be compared with what the peer still has
         // there.
         let mut add = |whole: ItemConstructor| items.extend([from, to].map(|at| whole(at.clone())));
@@ -218,37 +288,35 @@ impl SelectionContext<'_> {
     /// another one, if the file has any.
     fn add_unnamed(
         &self,
-        operation: FileOperation<'_>,
+        file: Option<&UnlinkedFile>,
         name: &Location,
         items: &mut Vec<MarkedItem>,
     ) {
-        let Some(file) = operation.unlinked else { return };
-        if file.size > self.places.geometry().region_bytes {
-            items.push(MarkedItem::File { file: name.clone() });
-        }
-        if !file.stays {
-            return;
-        }
-        if self.table.is_marked(&self.everything()) {
+        let special = || {
+            let status = self.places.status(name).ok()??;
+            status.is_linked().then_some(UnlinkedFile { size: 0, stays: true, other: None })
+        };
+        let Some(file) = file.cloned().or_else(special) else { return };
+        if file.stays && self.table.knows(&self.everything()) {
             return items.push(self.everything());
         }
+        // The peer's file of this name may grow through its other names.
+        if file.size > self.places.geometry().region_bytes || file.stays {
+            items.push(MarkedItem::File { file: name.clone() });
+        }
+        if !file.stays || mutant::active(Mutant::FileMarksGoWithName) {
+            return;
+        }
         let knows = |item| self.table.knows(&item);
-        let above = |place: &Location| place.split().map(|(directory, _)| directory);
-        let mut directories = successors(above(name), above).take_while(|at| !at.path.is_empty());
         let regions = self.places.geometry().regions(file.size).max(1);
         let content = knows(MarkedItem::File { file: name.clone() })
             || (0..regions).any(|index| knows(MarkedItem::Region { file: name.clone(), index }));
         let attributes = knows(MarkedItem::Attributes { at: name.clone() });
-        // After a rename of a directory, its `Tree` covers files whose own marks bear the old
-        // names.
-        let tree = directories.any(|directory| knows(MarkedItem::Tree { directory }));
-        match &file.other {
+        let tree = self.is_in_dirty_tree(name);
+        match file.other.as_ref().filter(|other| !self.places.excludes_as(other, || false)) {
             None => items.extend((content || attributes || tree).then(|| self.everything())),
-            Some(other) if tree => {
-                items.extend(above(other).map(|directory| MarkedItem::Tree { directory }));
-            }
             Some(other) => {
-                items.extend(content.then(|| MarkedItem::File { file: other.clone() }));
+                items.extend((content || tree).then(|| MarkedItem::File { file: other.clone() }));
                 items.extend(attributes.then(|| MarkedItem::Attributes { at: other.clone() }));
             }
         }
@@ -272,7 +340,12 @@ impl SelectionContext<'_> {
         // Not for a file with several names: this one may be removed, and its marks with it.
         if let Some(entries) = entries_of(&place)
             && self.table.is_marked(&entries)
-            && file.is_none_or(|file| self.names(file.id) < 2)
+            && !match file {
+                Some(file) => self.names(file.id) > 1,
+                None => {
+                    self.places.status(&place).is_ok_and(|it| it.is_some_and(|it| it.is_linked()))
+                }
+            }
         {
             return Some(entries);
         }
@@ -295,9 +368,10 @@ fn whole(places: &ReplicatedDirectories, at: &Location, names: u32) -> Option<It
     let status = places.status(at).ok()??;
     match status.kind {
         InodeKind::Directory => Some(|directory| MarkedItem::Tree { directory }),
-        InodeKind::File if status.size > places.geometry().region_bytes || status.links > names => {
+        InodeKind::File if status.size > places.geometry().region_bytes => {
             Some(|file| MarkedItem::File { file })
         }
+        _ if status.links > names => Some(|file| MarkedItem::File { file }),
         _ => None,
     }
 }

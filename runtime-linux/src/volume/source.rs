@@ -33,6 +33,7 @@ use havre_replication::files::{
     dirty_set::DirtySet,
     encoder::ChangeEncoder,
     exclusions::ExcludedEntries,
+    links::LinkIndex,
     selection::{DirtySelection, SelectionContext},
 };
 use havre_runtime::{storage::is_disk_failure, volume::listener::TargetConnection};
@@ -101,6 +102,7 @@ pub(super) struct SourceDataPath {
     /// The order to end, until the kernel has handed over what it holds back.
     closing: Option<(OpId, SourceOrder)>,
     cover: DirtySelection,
+    links: LinkIndex,
     trust: SyncTrust,
     flushing: Flushing,
     syncer: HelperThread<SourceReport>,
@@ -161,6 +163,7 @@ impl SourceDataPath {
                     next_ticket: 0,
                     closing: None,
                     cover: DirtySelection::default(),
+                    links: LinkIndex::default(),
                     trust: settings.trust.clone(),
                     flushing: Flushing::new(ring),
                     syncer,
@@ -394,6 +397,7 @@ impl SourceDataPath {
             table: &mut self.table,
             places: &self.places,
             files: self.sessions[usize::from(root)].files(),
+            links: &mut self.links,
             root,
             alone: matches!(self.machine.mode(), SourceMode::Solo | SourceMode::Orphaned),
         };
@@ -495,10 +499,16 @@ impl SourceDataPath {
         };
         let files = self.sessions[usize::from(root)].files();
         if self.machine.ships() {
-            self.encoder.before(ticket, operation.in_directory(root), files, &self.places);
+            self.encoder.before(
+                ticket,
+                operation.in_directory(root),
+                files,
+                &mut self.links,
+                &self.places,
+            );
         }
         let applied = files.apply(operation);
-        self.note_applied(marks, applied.operation());
+        self.note_applied(marks, applied.operation().in_directory(root));
         self.flushing.changed();
         let ended = match (applied.error(), applied.changes().is_empty()) {
             (None, _) => ApplyOutcome::Changed,

@@ -22,7 +22,7 @@ use havre_core::{
         intent::MarkId,
         item::{MarkedItem, ResyncStep},
         record::{FileId, ReplicatedChange},
-        stream::{ItemKey, StreamElement, ToSource, ToTarget, in_messages, split_frame},
+        stream::{ItemKey, StreamElement, ToSource, ToTarget, split_frame},
         target::{ReplicationTarget, TargetAction, TargetConfig, TargetInput, TargetOrder},
     },
     time::Instant,
@@ -39,10 +39,11 @@ use rustix::event::PollFd;
 
 mod dirty;
 pub(super) mod duty;
+mod marks;
 mod quarantine;
 mod strangers;
 
-use self::{dirty::Dirty, quarantine::TargetQuarantine};
+use self::{dirty::Dirty, marks::MarksSearch, quarantine::TargetQuarantine};
 use super::{
     fs::{descriptor, root_handle},
     helper::HelperThread,
@@ -90,6 +91,7 @@ pub(super) struct TargetDataPath {
     flushes_ok: bool,
     pace: SyncPace,
     syncer: HelperThread<bool>,
+    marks_search: MarksSearch,
     pub(super) news: Vec<VolumeNews>,
     pub(super) finished: Vec<(OpId, Outcome)>,
 }
@@ -148,6 +150,7 @@ impl TargetDataPath {
             flushes_ok: true,
             pace: SyncPace::default(),
             syncer,
+            marks_search: MarksSearch::new(waker),
             news: Vec::new(),
             finished: Vec::new(),
         })
@@ -202,7 +205,8 @@ impl TargetDataPath {
     /// Does what can be done now; says whether it did anything.
     pub(super) fn turn(&mut self) -> bool {
         let now = clock::now();
-        let mut active = self.take_strangers() | self.turn_quarantine(now);
+        let mut active =
+            self.take_strangers() | self.turn_quarantine(now) | self.take_searched_marks();
         if let Some(looking) = &self.looking {
             let ended = looking.ended(&mut self.table).is_some();
             self.looking.take_if(|_| ended);
@@ -248,11 +252,15 @@ impl TargetDataPath {
     fn act(&mut self, order: TargetAction) {
         match order {
             TargetAction::Connect => {
+                self.marks_search.cancel();
                 if let Err(reason) = self.peer.connect(clock::now()) {
                     self.input(TargetInput::Disconnected { reason });
                 }
             }
-            TargetAction::Disconnect => self.peer.disconnect(clock::now()),
+            TargetAction::Disconnect => {
+                self.marks_search.cancel();
+                self.peer.disconnect(clock::now());
+            }
             TargetAction::Send(message) => self.peer.send(&message),
             TargetAction::SendMarks => {
                 // A new stream: nothing of the last one is bound, compared or kept.
@@ -266,7 +274,7 @@ impl TargetDataPath {
             }
             TargetAction::Unmark(items) => {
                 let marks = self.marks_of(&items);
-                self.table.clear_now(&marks);
+                self.table.clear_told(&marks);
             }
             TargetAction::Apply { seq } => self.due.push_back(seq),
             TargetAction::SyncAll => self.sync_all(),
@@ -286,6 +294,7 @@ impl TargetDataPath {
 
     fn caught_up(&mut self) {
         self.settings.trust.restore();
+        self.table.resync_ended();
         self.end_quarantine();
     }
 
@@ -293,20 +302,6 @@ impl TargetDataPath {
         let items = items.iter().map(|item| MarkedItem::decode(&item.0));
         let marks = items.map(|item| item.map_or(MarkId::EVERYTHING, |item| self.table.id(item)));
         marks.collect()
-    }
-
-    fn send_marks(&mut self) {
-        let marks = self.table.marks();
-        let everything = self.table.is_everything();
-        let items: Vec<ItemKey> = marks
-            .iter()
-            .filter_map(|mark| self.table.item(*mark))
-            .map(|item| ItemKey(item.encode()))
-            .collect();
-        for items in in_messages(items) {
-            self.peer.send(&ToSource::Marks { items, everything: false, last: false });
-        }
-        self.peer.send(&ToSource::Marks { items: Vec::new(), everything, last: true });
     }
 
     fn lose(&mut self, reason: &str) {
@@ -400,7 +395,7 @@ impl TargetDataPath {
 
     fn save_marks(&mut self) -> Result<(), String> {
         let marks = std::mem::take(&mut self.unsaved);
-        let saved = if marks.is_empty() { Ok(()) } else { self.table.persist(&marks) };
+        let saved = if marks.is_empty() { Ok(()) } else { self.table.persist_told(&marks) };
         saved.map_err(|error| format!("the mark log cannot be written: {error}"))
     }
 
@@ -429,11 +424,13 @@ impl TargetDataPath {
                 self.dirty.everything = true;
                 let step = ResyncStep::decode(body).map_err(|error| error.to_string())?;
                 let places = self.applier.places();
-                let answer = self.fixer.step(places, &step, payload).map_err(|error| {
-                    let question = self.ask_for_room(&error);
-                    question
-                        .unwrap_or_else(|| self.disk(&error, format!("resynchronisation: {error}")))
-                })?;
+                let answer =
+                    self.fixer.step(places, &mut self.table, &step, payload).map_err(|error| {
+                        let question = self.ask_for_room(&error);
+                        question.unwrap_or_else(|| {
+                            self.disk(&error, format!("resynchronisation: {error}"))
+                        })
+                    })?;
                 if let Some(answer) = answer {
                     self.peer.send(&ToSource::Answer { item: item.clone(), body: answer.encode() });
                 }
@@ -458,7 +455,7 @@ impl TargetDataPath {
             let applied = self.applier.apply(&change, payload);
             applied.map_err(|error| self.disk(&error.source, error.to_string()))?;
         }
-        Ok(())
+        self.applier.mark_leftovers(&mut self.table)
     }
 
     /// Makes what was carried out durable: a few files by themselves, or everything.

@@ -171,7 +171,8 @@ impl FilePair {
     }
 
     fn event(&mut self, event: PairEvent) {
-        let is_in_sync = self.is_in_sync();
+        // After a cut no barrier completes, so the secondary may still take over.
+        let is_in_sync = self.is_in_sync() || self.primary.mode() == SourceMode::Orphaned;
         match event {
             PairEvent::Cut => self.primary.lose_secondary("the stream is cut"),
             PairEvent::Away => self.primary.go_on_alone(),
@@ -238,7 +239,8 @@ impl FilePair {
             let round = self.primary.round();
             let mut link =
                 ScriptedLink { pair: self, round, item: batch.items[0], answers: VecDeque::new() };
-            let copied = (batch.hints.iter().try_for_each(|hint| link.send(hint, Vec::new())))
+            let copied = source
+                .hint(&batch.hints, &mut link)
                 .and_then(|()| source.copy(&batch.orders, &mut link));
             if self.primary.round() == round {
                 self.primary.batch_ended(source, &batch.items, copied);

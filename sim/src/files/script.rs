@@ -49,7 +49,7 @@ pub enum PairEvent {
     Restart,
     PowerCutOfPrimary,
     PowerCutOfSecondary,
-    /// The primary loses power, and a secondary that is in sync takes over.
+    /// The primary loses power, and the secondary takes over unless it has been left behind.
     Failover,
     /// The secondary's disk refuses one of its next changes.
     DiskError,

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     files::{geometry::FileGeometry, history::ChangedPages},
-    fs::{ACCESS_ACL, Handle, ITSELF, InodeStatus},
+    fs::{ACCESS_ACL, FileHandle, Handle, ITSELF, InodeStatus},
 };
 
 /// Regions of the smallest file whose holes are worth looking for.
@@ -37,6 +37,8 @@ pub(super) struct CopiedFile {
     open: Handle,
     pub(super) status: InodeStatus,
     geometry: FileGeometry,
+    /// The target has been sent `ResyncStep::Link` for it.
+    is_linked: bool,
 }
 
 /// A region about which the target was asked.
@@ -56,7 +58,20 @@ impl CopiedFile {
         (open, status): (Handle, InodeStatus),
         geometry: FileGeometry,
     ) -> Self {
-        Self { place, open, status, geometry }
+        Self { place, open, status, geometry, is_linked: false }
+    }
+
+    pub(super) fn linked(self) -> Self {
+        Self { is_linked: true, ..self }
+    }
+
+    pub(super) fn handle(&self) -> &dyn FileHandle {
+        &*self.open
+    }
+
+    /// Its replicated directory and its inode number.
+    pub(super) const fn key(&self) -> (u8, u64) {
+        (self.place.root, self.status.identity.inode)
     }
 
     const fn size(&self) -> u64 {
@@ -99,7 +114,10 @@ impl CopiedFile {
         let size = if pages.is_some() { 0 } else { self.size() };
         let digests = region_digests(&*self.open, self.geometry, index, size)?;
         let (blocks, file) = (digests.len(), self.place.clone());
-        let question = talk.ask_ahead(&ResyncStep::Compare { file, size, index, digests })?;
+        let question = talk.ask_ahead(&match self.is_linked {
+            true => ResyncStep::CompareLinked { file, size, index, digests },
+            false => ResyncStep::Compare { file, size, index, digests },
+        })?;
         Ok(AskedRegion { question, index, blocks, pages: pages.unwrap_or_default() })
     }
 
@@ -175,7 +193,7 @@ impl CopiedFile {
     ) -> Result<(), CopyStop> {
         for region in asked.drain(..asked.len().saturating_sub(left)) {
             if self.mend(region, talk)? == Presence::Absent {
-                return Err(CopyStop::Peer("a file is missing that was there just now"));
+                return Err(CopyStop::VANISHED);
             }
         }
         Ok(())
@@ -228,9 +246,20 @@ impl CopiedFile {
         Ok(())
     }
 
-    /// Ends the writing. Writes and a change of the owner take file capabilities away, so extended
-    /// attributes come last.
+    /// Ends the writing of some regions, or of a file that the target has made anew.
     pub(super) fn finish(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
+        self.end(false, talk)
+    }
+
+    /// Ends the comparison of all regions. An interrupted resync may have left the target's file
+    /// with attributes that it had inherited.
+    pub(super) fn finish_all(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
+        self.end(true, talk)
+    }
+
+    /// Writes and a change of the owner take file capabilities away, so extended attributes come
+    /// last.
+    fn end(&self, with_empty_xattrs: bool, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         let (file, mut attributes) = (self.place.clone(), self.status.attributes);
         let xattrs = self.open.xattrs(ITSELF)?;
         if xattrs.iter().any(|(name, _)| name == ACCESS_ACL) {
@@ -239,7 +268,7 @@ impl CopiedFile {
             attributes.mode &= 0o7700;
         }
         talk.tell(&ResyncStep::Finish { file, size: self.size(), attributes }, Vec::new())?;
-        if xattrs.is_empty() {
+        if xattrs.is_empty() && !with_empty_xattrs {
             return Ok(());
         }
         talk.tell(&ResyncStep::Xattrs { at: self.place.clone() }, encode_xattrs(&xattrs))

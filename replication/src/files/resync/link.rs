@@ -35,6 +35,7 @@ pub enum CopyStop {
 
 impl CopyStop {
     pub(super) const MISFIT: Self = Self::Peer("an answer to another step");
+    pub(super) const VANISHED: Self = Self::Peer("something is missing that was there just now");
 }
 
 impl From<io::Error> for CopyStop {
@@ -90,7 +91,15 @@ impl<'a> Conversation<'a> {
 
     /// Sends a step that asks, and goes on.
     pub(super) fn ask_ahead(&mut self, step: &ResyncStep) -> Result<Question, CopyStop> {
-        self.link.send(step, Vec::new())?;
+        self.ask_ahead_with(step, Vec::new())
+    }
+
+    pub(super) fn ask_ahead_with(
+        &mut self,
+        step: &ResyncStep,
+        payload: Vec<u8>,
+    ) -> Result<Question, CopyStop> {
+        self.link.send(step, payload)?;
         self.asked += 1;
         Ok(Question(self.asked))
     }

@@ -1,14 +1,20 @@
 //! The primary's half of a resync: reads items, asks the target what differs, and sends that.
 //!
-//! Directories are in `source/directories.rs`, the content of a file in `content.rs`.
+//! Directories are in `source/directories.rs`, hard links in `source/linked.rs`, and the content of
+//! a file in `content.rs`.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, iter::successors};
 
-use havre_core::replication::{
-    item::{ListedEntry, MarkedItem, MissingPart, ResyncStep, StepAnswer},
-    record::Location,
+use havre_core::{
+    mutant::{self, Mutant},
+    replication::{
+        item::{ListedEntry, MarkedItem, MissingPart, ResyncStep, StepAnswer},
+        record::Location,
+        stream::STREAM_PROTOCOL_LINKS,
+    },
 };
 
+use self::linked::KnownLinks;
 use super::{
     content::{CopiedFile, Presence},
     link::{Conversation, CopyStop, CopyTally, StepLink},
@@ -19,10 +25,11 @@ use crate::{
         directories::ReplicatedDirectories,
         history::{ChangeCount, ChangeCounter, CopyOrder},
     },
-    fs::{found, is_absent},
+    fs::{InodeKind, InodeStatus, found},
 };
 
 mod directories;
+mod linked;
 #[cfg(test)]
 mod tests;
 
@@ -40,24 +47,49 @@ enum CopyDepth {
     Fresh,
 }
 
-/// Copies items of the local copy in one resynchronisation.
+/// Copies items of the local copy in one resync.
 #[derive(Debug)]
 pub struct ResyncSource {
     places: ReplicatedDirectories,
     counter: ChangeCounter,
+    /// Whether the target knows the steps of version 4 of the stream.
+    is_exact: bool,
     /// Trees and large files that were copied with everything in them, and the last change that
     /// this has certainly carried.
     whole: HashMap<Location, ChangeCount>,
+    /// For an older target: the last change that the listing of each directory has carried.
+    listed: HashMap<Location, ChangeCount>,
+    /// The last change under the items that are being copied.
+    changed: ChangeCount,
+    links: KnownLinks,
 }
 
 impl ResyncSource {
-    pub fn new(places: ReplicatedDirectories, counter: ChangeCounter) -> Self {
-        Self { places, counter, whole: HashMap::new() }
+    /// `protocol` is the version of the stream that the nodes have agreed on.
+    pub fn new(places: ReplicatedDirectories, counter: ChangeCounter, protocol: u16) -> Self {
+        let is_exact = protocol >= STREAM_PROTOCOL_LINKS;
+        let (whole, listed, changed) = Default::default();
+        Self { places, counter, is_exact, whole, listed, changed, links: KnownLinks::default() }
+    }
+
+    /// Has the target repeat renames and links, before anything is copied.
+    pub fn hint(&mut self, hints: &[ResyncStep], link: &mut dyn StepLink) -> Result<(), CopyStop> {
+        for hint in hints {
+            link.send(hint, Vec::new())?;
+            let ResyncStep::Linked { from, to } = hint else { continue };
+            // They may spare the walk that finds all names of a file.
+            for place in [from, to].into_iter().filter(|place| !self.places.excludes(place)) {
+                if let Some(status) = self.places.status(place)? {
+                    self.links.index.add(place, status.identity.inode);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Makes the target's copy of each item equal to the local one, as of some moment after it was
-    /// ordered for each byte and attribute. An item that is not there is done: the entries of its
-    /// directory are another item.
+    /// ordered for each byte and attribute. An item that is gone here is removed there at once,
+    /// because its mark is spent, and something new may take its name without such a mark.
     pub fn copy(
         &mut self,
         orders: &[CopyOrder],
@@ -69,20 +101,26 @@ impl ResyncSource {
             // A cached descriptor follows its directory when that is renamed, but an item names a
             // path.
             self.places.forget_parents();
+            self.links.compared.clear();
+            self.links.compared_upto = self.counter.now();
             let due: Vec<&CopyOrder> = run.iter().filter(|order| self.is_due(order)).collect();
-            let talk = &mut talk;
-            unless_absent(match due.first().map(|order| &order.item) {
-                None => Ok(()),
-                Some(MarkedItem::Region { .. }) => self.regions(&due, talk),
-                Some(MarkedItem::File { file }) => self.compare(file, CopyDepth::Deep, talk),
-                Some(MarkedItem::Attributes { at }) => self.inspect(at, talk),
-                Some(MarkedItem::Entries { directory }) => {
+            let (Some(first), talk) = (due.first(), &mut talk) else { continue };
+            let changed = due.iter().map(|order| order.changed).max().unwrap_or_default();
+            self.changed = changed.min(self.counter.now());
+            match (&first.item, &first.names) {
+                (MarkedItem::Region { .. }, _) => self.regions(&due, talk),
+                (MarkedItem::File { file }, _) => self.compare(file, CopyDepth::Deep, talk),
+                (MarkedItem::Attributes { at }, _) => self.inspect(at, talk),
+                (MarkedItem::Entries { directory }, Some(names)) if self.is_exact => {
+                    self.some_entries(directory, names, talk)
+                }
+                (MarkedItem::Entries { directory }, _) => {
                     self.directory(directory, CopyDepth::Shallow, talk)
                 }
-                Some(MarkedItem::Tree { directory }) => {
+                (MarkedItem::Tree { directory }, _) => {
                     self.directory(directory, CopyDepth::Deep, talk)
                 }
-            })?;
+            }?;
         }
         talk.end()
     }
@@ -117,30 +155,45 @@ impl ResyncSource {
         Ok(open_file(&self.places, place)?.map(file))
     }
 
+    /// Whether a file takes the way of `source/linked.rs`.
+    fn is_linked(&self, status: &InodeStatus) -> bool {
+        self.is_exact && status.is_linked()
+    }
+
     /// Asks about all regions first. No name changes on the target until all are mended.
     fn regions(
         &mut self,
         orders: &[&CopyOrder],
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
-        let mut asked = Vec::new();
+        let (mut asked, mut others, mut linked) = (Vec::new(), Vec::new(), Vec::new());
         for order in orders {
-            if let MarkedItem::Region { file, index } = &order.item
-                && let Some(file) = self.open(file)?
-            {
-                asked.push((file.ask(*index, order.pages.clone(), talk)?, file, order));
+            let MarkedItem::Region { file, index } = &order.item else { continue };
+            match self.open(file)? {
+                Some(file) if self.is_linked(&file.status) => linked.push((file, *index, order)),
+                Some(file) => {
+                    asked.push((file.ask(*index, order.pages.clone(), talk)?, file, order))
+                }
+                None => others.push(order),
             }
         }
-        let mut absent = Vec::new();
         for (region, file, order) in asked {
             match file.mend(region, talk)? {
                 Presence::There => file.finish(talk)?,
-                Presence::Absent => absent.push(order),
+                Presence::Absent => others.push(order),
             }
         }
-        for order in absent {
+        for (file, index, order) in linked {
+            if let Some(file) = self.join(order.item.place(), Some(file), talk)? {
+                match file.mend(file.ask(index, order.pages.clone(), talk)?, talk)? {
+                    Presence::There => file.finish(talk)?,
+                    Presence::Absent => return Err(CopyStop::VANISHED),
+                }
+            }
+        }
+        for order in others {
             if self.is_due(order) {
-                unless_absent(self.bring(order.item.place(), talk))?;
+                self.replace(order.item.place(), InodeKind::File, talk)?;
             }
         }
         Ok(())
@@ -153,50 +206,107 @@ impl ResyncSource {
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
         let upto = self.counter.now();
-        let Some(file) = self.open(place)? else { return Ok(()) };
+        let Some(file) = self.open(place)? else {
+            return self.replace(place, InodeKind::File, talk);
+        };
+        if self.is_linked(&file.status) {
+            let joined = self.join(place, Some(file), talk)?;
+            return joined.map_or(Ok(()), |file| self.compare_linked(&file, depth, talk));
+        }
         if file.compare_start(talk)? == Presence::Absent {
-            return self.bring(place, talk);
+            return self.replace(place, InodeKind::File, talk);
         }
-        if depth != CopyDepth::Shallow {
-            file.compare_rest(talk)?;
-            self.note_whole_file(&file, upto);
+        if depth == CopyDepth::Shallow {
+            return file.finish(talk);
         }
-        file.finish(talk)
+        file.compare_rest(talk)?;
+        self.note_whole_file(&file, upto);
+        file.finish_all(talk)
     }
 
-    /// The step that makes the target have this entry with these attributes.
-    fn inspection(&mut self, at: &Location) -> Result<Option<ResyncStep>, CopyStop> {
-        let Some((dir, name)) = found(self.places.entry(at))? else { return Ok(None) };
-        let Some((entry, _)) = found(entry_at((&*dir, name), None))? else { return Ok(None) };
-        let entry = ListedEntry { name: Vec::new(), ..entry };
-        Ok(Some(ResyncStep::Inspect { at: at.clone(), entry }))
+    /// Deals with a place where one of the two nodes did not have an entry of the `expected` kind.
+    /// If there is one now, it may differ completely.
+    fn replace(
+        &mut self,
+        place: &Location,
+        expected: InodeKind,
+        talk: &mut Conversation<'_>,
+    ) -> Result<(), CopyStop> {
+        let described = self.describe(place)?;
+        if self.is_exact && described.as_ref().is_some_and(|(_, status)| status.kind == expected) {
+            self.gone(place, talk)?;
+        }
+        self.inspect_as(place, described, talk)
     }
 
+    /// Removes a place on the target. An older target is told by a listing of the directory.
+    fn gone(&mut self, place: &Location, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
+        match place.split() {
+            None => Ok(()),
+            Some(_) if mutant::active(Mutant::FileAbsentIsDone) => Ok(()),
+            Some(_) if self.is_exact => {
+                self.whole.remove(place);
+                talk.tell(&ResyncStep::Remove { at: place.clone() }, Vec::new())
+            }
+            Some((directory, _)) => {
+                let is_listed = self.listed.get(&directory).is_some_and(|upto| *upto >= self.changed);
+                if is_listed { Ok(()) } else { self.directory(&directory, CopyDepth::Shallow, talk) }
+            }
+        }
+    }
+
+    /// What is at a place; `None` if nothing is.
+    fn describe(&mut self, at: &Location) -> Result<Option<(ListedEntry, InodeStatus)>, CopyStop> {
+        let described = self.places.entry(at).and_then(|(dir, name)| entry_at((&*dir, name), None));
+        let unnamed = |(entry, status)| (ListedEntry { name: Vec::new(), ..entry }, status);
+        Ok(found(described)?.map(unnamed))
+    }
+
+    /// Makes the target have this entry with these attributes.
     fn inspect(&mut self, at: &Location, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
-        let Some(step) = self.inspection(at)? else { return Ok(()) };
-        match talk.ask(&step)? {
+        let described = self.describe(at)?;
+        self.inspect_as(at, described, talk)
+    }
+
+    fn inspect_as(
+        &mut self,
+        at: &Location,
+        described: Option<(ListedEntry, InodeStatus)>,
+        talk: &mut Conversation<'_>,
+    ) -> Result<(), CopyStop> {
+        let Some((entry, status)) = described else { return self.gone(at, talk) };
+        if self.is_linked(&status) {
+            return self.join(at, self.open(at)?, talk).map(drop);
+        }
+        match talk.ask(&ResyncStep::Inspect { at: at.clone(), entry })? {
             StepAnswer::Wanted(wants) => {
                 (wants.into_iter()).try_for_each(|(_, want)| self.satisfy(at, want, talk))
             }
-            StepAnswer::Absent => self.bring(at, talk),
+            StepAnswer::Absent => self.bring_parent(at, talk),
             StepAnswer::Blocks(_) => Err(CopyStop::MISFIT),
         }
     }
 
-    /// Brings an item whose directories the target does not have: the uppermost missing one comes
-    /// with everything in it.
-    fn bring(&mut self, place: &Location, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
-        let mut chain = vec![place.clone()];
-        while let Some((parent, _)) = chain.last().and_then(Location::split) {
-            if parent.path.is_empty() {
-                break;
-            }
-            chain.push(parent);
-        }
-        while let Some(at) = chain.pop() {
-            let Some(step) = self.inspection(&at)? else { return Ok(()) };
-            let StepAnswer::Wanted(wants) = talk.ask(&step)? else {
-                return Err(CopyStop::Peer("a directory is missing that was there just now"));
+    /// Brings a place whose directory the target lacks: the uppermost missing directory comes with
+    /// everything in it.
+    fn bring_parent(
+        &mut self,
+        place: &Location,
+        talk: &mut Conversation<'_>,
+    ) -> Result<(), CopyStop> {
+        let above = |at: &Location| at.split().map(|(parent, _)| parent);
+        let chain = successors(above(place), above).take_while(|at| !at.path.is_empty());
+        for at in chain.collect::<Vec<_>>().into_iter().rev() {
+            let Some((entry, _)) =
+                self.describe(&at)?.filter(|it| it.1.kind == InodeKind::Directory)
+            else {
+                // The place has gone with its directory, so it is dirty again.
+                return Ok(());
+            };
+            let StepAnswer::Wanted(wants) =
+                talk.ask(&ResyncStep::Inspect { at: at.clone(), entry })?
+            else {
+                return Err(CopyStop::VANISHED);
             };
             wants.iter().try_for_each(|(_, want)| self.satisfy(&at, *want, talk))?;
             if wants.iter().any(|(_, want)| *want == MissingPart::Entries) {
@@ -216,24 +326,17 @@ impl ResyncSource {
         match want {
             MissingPart::Content => {
                 let upto = self.counter.now();
-                let Some(file) = self.open(place)? else { return Ok(()) };
+                let Some(file) = self.open(place)? else { return self.gone(place, talk) };
                 self.note_whole_file(&file, upto);
                 file.replace(talk)
             }
             MissingPart::Comparison => self.compare(place, CopyDepth::Deep, talk),
             MissingPart::Xattrs => {
-                let Some((dir, name)) = found(self.places.entry(place))? else { return Ok(()) };
-                let Some(xattrs) = found(dir.xattrs(name))? else { return Ok(()) };
+                let xattrs = self.places.entry(place).and_then(|(dir, name)| dir.xattrs(name));
+                let Some(xattrs) = found(xattrs)? else { return Ok(()) };
                 talk.tell(&ResyncStep::Xattrs { at: place.clone() }, encode_xattrs(&xattrs))
             }
             MissingPart::Entries => self.directory(place, CopyDepth::Fresh, talk),
         }
-    }
-}
-
-fn unless_absent(result: Result<(), CopyStop>) -> Result<(), CopyStop> {
-    match result {
-        Err(CopyStop::Local(error)) if is_absent(&error) => Ok(()),
-        other => other,
     }
 }

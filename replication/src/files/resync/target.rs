@@ -1,35 +1,39 @@
 //! The secondary's half of a resync: carries out steps, and says what it needs.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     io::{self, ErrorKind},
     ops::Range,
 };
 
-use havre_core::replication::{
-    item::{Digest, EntryKind, ListedEntry, MissingPart, ResyncStep, StepAnswer},
-    record::{Location, RenameMode},
+use havre_core::{
+    mutant::{self, Mutant},
+    replication::{
+        item::{Digest, EntryKind, ListedEntry, MarkedItem, MissingPart, ResyncStep, StepAnswer},
+        record::{Location, RenameMode},
+        stream::STREAM_PROTOCOL_LINKS,
+    },
 };
 
 use super::scan::{decode_xattrs, entry_at, open_file, region_digests, small_digest};
 use crate::{
     files::{
         directories::{EntryInDirectory, ReplicatedDirectories},
+        dirty_set::{DirtySet, OwnMark},
         quarantine::{self, FileQuarantine},
         removal,
     },
-    fs::{self, EntryOf, ITSELF, InodeKind, NewEntry, found},
+    fs::{self, EntryOf, Handle, InodeKind, InodeStatus, NewEntry, found},
 };
 
+mod linked;
 mod writing;
 
-use self::writing::RewrittenFile;
 pub(in crate::files) use self::writing::set_attributes;
+use self::{linked::LinkGroups, writing::RewrittenFile};
 
 /// The mode of a file until it is complete.
 const PRIVATE: u16 = 0o600;
-/// Names of files with several names that are remembered within one resynchronisation.
-const IDENTITIES_MAX: usize = 100_000;
 
 /// Carries out the steps of one resynchronisation.
 #[derive(Debug, Default)]
@@ -37,10 +41,9 @@ pub struct ResyncTarget {
     aside: Option<FileQuarantine>,
     /// Whether reading here proves nothing, so that every block is asked for.
     rewriting: bool,
-    /// First place seen of each of the source's files with several names.
-    identities: HashMap<u64, Location>,
-    /// The same by place.
-    identified: HashMap<Location, u64>,
+    /// Whether the source sends the steps of version 4 of the stream.
+    is_exact: bool,
+    links: LinkGroups,
     /// Files with several names that were made empty, so that their other names could join them,
     /// and whose content is still to come.
     empty: HashSet<Location>,
@@ -58,8 +61,8 @@ pub struct ResyncTarget {
 
 impl ResyncTarget {
     /// Makes one; `aside` quarantines what differs. `stamp` is the time in seconds since 1970.
-    pub fn new(aside: Option<FileQuarantine>, stamp: u64) -> Self {
-        Self { aside, stamp, ..Self::default() }
+    pub fn new(aside: Option<FileQuarantine>, stamp: u64, protocol: u16) -> Self {
+        Self { aside, stamp, is_exact: protocol >= STREAM_PROTOCOL_LINKS, ..Self::default() }
     }
 
     /// Asks for everything instead of comparing it, if `rewriting`: what is read here may be in the
@@ -78,41 +81,60 @@ impl ResyncTarget {
     pub fn step(
         &mut self,
         places: &mut ReplicatedDirectories,
+        dirty: &mut DirtySet,
         step: &ResyncStep,
         payload: &[u8],
     ) -> io::Result<Option<StepAnswer>> {
         match step {
-            ResyncStep::Renamed { from, to } => self.renamed(places, from, to).map(|()| None),
-            ResyncStep::Linked { from, to } => linked(places, from, to).map(|()| None),
             ResyncStep::List { directory, after, ends, entries } => {
-                self.list(places, directory, after, *ends, entries).map(Some)
+                return self.list((places, dirty), directory, (after, *ends), entries).map(Some);
             }
-            ResyncStep::Inspect { at, entry } => self.inspect(places, at, entry).map(Some),
-            ResyncStep::Compare { file, size, index, digests } => {
-                self.compare(places, file, (*size, *index), digests).map(Some)
+            ResyncStep::Inspect { at, entry } => {
+                return self.inspect(places, dirty, at, entry).map(Some);
             }
-            ResyncStep::Create { file } => self.create(places, file).map(|()| None),
-            ResyncStep::Write { file, offset } => {
-                self.write(places, file, *offset, payload).map(|()| None)
+            ResyncStep::Link { at, identity, entry } => {
+                return self.link((places, dirty), (at, *identity), entry, payload).map(Some);
             }
-            ResyncStep::Zero { file, offset, len } => {
-                self.zero(places, file, *offset, *len).map(|()| None)
+            ResyncStep::Compare { file, size, index, digests }
+            | ResyncStep::CompareLinked { file, size, index, digests } => {
+                let is_single = self.is_exact
+                    && matches!(step, ResyncStep::Compare { .. })
+                    && !mutant::active(Mutant::FileWrittenThroughLink);
+                let found = open_file(places, file)?.filter(|it| !(is_single && it.1.is_linked()));
+                if is_single {
+                    self.links.forget(file);
+                }
+                let Some(found) = found else { return Ok(Some(StepAnswer::Absent)) };
+                return self.compare(places, (file, found), (*size, *index), digests).map(Some);
             }
-            ResyncStep::Xattrs { at } => set_xattrs(places, at, payload).map(|()| None),
+            ResyncStep::Renamed { from, to } => self.renamed(places, from, to)?,
+            ResyncStep::Linked { from, to } => linked(places, from, to)?,
+            ResyncStep::Names { identity, names } => {
+                names.iter().for_each(|name| self.links.add(*identity, name));
+            }
+            ResyncStep::Remove { at } => {
+                if !at.path.is_empty() && found(places.parent(at))?.is_some() {
+                    self.discard(places, dirty, at)?;
+                }
+            }
+            ResyncStep::Create { file } => self.create(places, file)?,
+            ResyncStep::Write { file, offset } => self.write(places, file, *offset, payload)?,
+            ResyncStep::Zero { file, offset, len } => self.zero(places, file, *offset, *len)?,
+            ResyncStep::Xattrs { at } => set_xattrs(places, at, payload)?,
             ResyncStep::Finish { file, size, attributes } => {
-                self.finish(places, file, *size, *attributes).map(|()| None)
+                self.finish(places, file, *size, *attributes)?
             }
         }
+        Ok(None)
     }
 
     fn compare(
         &mut self,
         places: &ReplicatedDirectories,
-        file: &Location,
+        (file, (open, status)): (&Location, (Handle, InodeStatus)),
         (size, index): (u64, u32),
         digests: &[Digest],
     ) -> io::Result<StepAnswer> {
-        let Some((open, status)) = open_file(places, file)? else { return Ok(StepAnswer::Absent) };
         let own = if self.rewriting {
             Vec::new()
         } else {
@@ -168,59 +190,95 @@ impl ResyncTarget {
 
     fn list(
         &mut self,
-        places: &mut ReplicatedDirectories,
+        (places, dirty): (&mut ReplicatedDirectories, &mut DirtySet),
         directory: &Location,
-        after: &[u8],
-        ends: bool,
+        (after, ends): (&[u8], bool),
         entries: &[ListedEntry],
     ) -> io::Result<StepAnswer> {
         let Some(dir) = found(places.directory(directory))? else { return Ok(StepAnswer::Absent) };
-        let own = match self.listed.take() {
-            Some((known, own)) if known == *directory && !after.is_empty() => own,
-            _ => dir.entries()?.into_iter().map(|(name, _)| name).collect(),
-        };
         let last = entries.last().map_or(after, |entry| entry.name.as_slice());
-        let later = &own[own.partition_point(|name| name.as_slice() <= after)..];
-        for name in later.iter().take_while(|name| ends || name.as_slice() <= last) {
-            if entries.binary_search_by(|entry| entry.name.cmp(name)).is_err() {
-                self.remove(places, &directory.join(name))?;
+        if ends || last > after {
+            let own = match self.listed.take() {
+                Some((known, own)) if known == *directory && !after.is_empty() => own,
+                _ => dir.entries()?.into_iter().map(|(name, _)| name).collect(),
+            };
+            let later = &own[own.partition_point(|name| name.as_slice() <= after)..];
+            for name in later.iter().take_while(|name| ends || name.as_slice() <= last) {
+                if entries.binary_search_by(|entry| entry.name.cmp(name)).is_err() {
+                    self.discard(places, dirty, &directory.join(name))?;
+                }
+            }
+            self.listed = (!ends).then(|| (directory.clone(), own));
+        }
+        let places_of = entries.iter().map(|entry| (directory.join(&entry.name), entry)).zip(0..);
+        let is_due = |((place, entry), _): &((Location, &ListedEntry), u32)| {
+            let is_left = self.is_exact && is_shared(&entry.kind);
+            !is_left && !places.excludes_as(place, || entry.kind == EntryKind::Directory)
+        };
+        let due: Vec<_> = places_of.filter(is_due).collect();
+        // An interrupted listing is repeated, but it would take a new directory for a complete one.
+        let is_new = |((_, entry), _): &&((Location, &ListedEntry), u32)| {
+            entry.kind == EntryKind::Directory
+                && !dir.status(&entry.name).is_ok_and(|own| own.kind == InodeKind::Directory)
+        };
+        let trees = due.iter().filter(is_new).map(|((directory, _), _)| directory.clone());
+        self.widen(dirty, trees.map(|directory| MarkedItem::Tree { directory }))?;
+        let (mut wants, mut large) = (Vec::new(), Vec::new());
+        let region_bytes = places.geometry().region_bytes;
+        for ((place, entry), index) in due {
+            let before = wants.len();
+            self.fit(places, &place, entry, true, &mut |want| wants.push((index, want)))?;
+            if wants[before..].contains(&(index, MissingPart::Content))
+                && matches!(entry.kind, EntryKind::File { size, .. } if size > region_bytes)
+            {
+                large.push(MarkedItem::File { file: place });
             }
         }
-        let mut wants = Vec::new();
-        for (index, entry) in entries.iter().enumerate() {
-            let place = directory.join(&entry.name);
-            if !places.excludes(&place) {
-                let index = u32::try_from(index).unwrap_or(u32::MAX);
-                self.fit(places, &place, entry, true, &mut |want| wants.push((index, want)))?;
-            }
-        }
-        if !ends {
-            self.listed = Some((directory.clone(), own));
-        }
+        self.widen(dirty, large)?;
         Ok(StepAnswer::Wanted(wants))
     }
 
     fn inspect(
         &mut self,
         places: &mut ReplicatedDirectories,
+        dirty: &mut DirtySet,
         at: &Location,
         entry: &ListedEntry,
     ) -> io::Result<StepAnswer> {
         let mut wants = Vec::new();
-        if at.path.is_empty() {
-            let dir = places.directory(at)?;
-            let (own, _) = entry_at((&*dir, ITSELF), None)?;
-            set_entry_attributes((&*dir, ITSELF), entry, &own)?;
-            if own.xattrs != entry.xattrs {
-                wants.push((0, MissingPart::Xattrs));
+        let Some((dir, name)) = found(places.entry(at))? else { return Ok(StepAnswer::Absent) };
+        let own = found(entry_at((&*dir, name), None))?;
+        match &own {
+            Some((own, _)) if at.path.is_empty() => {
+                set_entry_attributes((&*dir, name), entry, own)?;
+                wants.extend((own.xattrs != entry.xattrs).then_some((0, MissingPart::Xattrs)));
+                return Ok(StepAnswer::Wanted(wants));
             }
-            return Ok(StepAnswer::Wanted(wants));
-        }
-        if found(places.parent(at))?.is_none() {
-            return Ok(StepAnswer::Absent);
+            Some((own, status)) if self.can_stay((own, status), entry) => {}
+            _ if entry.kind == EntryKind::Directory => {
+                let place = at.clone();
+                self.widen(
+                    dirty,
+                    [
+                        MarkedItem::Attributes { at: place },
+                        MarkedItem::Tree { directory: at.clone() },
+                    ],
+                )?;
+            }
+            _ => self.widen(dirty, [MarkedItem::File { file: at.clone() }])?,
         }
         self.fit(places, at, entry, false, &mut |want| wants.push((0, want)))?;
         Ok(StepAnswer::Wanted(wants))
+    }
+
+    /// Whether an entry here can become the source's without being made anew.
+    fn can_stay(&self, (own, status): (&ListedEntry, &InodeStatus), entry: &ListedEntry) -> bool {
+        match (&own.kind, &entry.kind) {
+            (EntryKind::File { .. }, EntryKind::File { .. }) => {
+                !status.is_linked() || is_shared(&entry.kind)
+            }
+            (own, other) => own == other && !(self.is_exact && status.is_linked()),
+        }
     }
 
     /// Makes an entry what the source says, and names what is missing for that.
@@ -233,12 +291,17 @@ impl ResyncTarget {
         want: &mut dyn FnMut(MissingPart),
     ) -> io::Result<()> {
         self.empty.remove(place);
-        self.fit_identity(places, place, entry)?;
+        match entry.kind {
+            EntryKind::File { identity: Some(identity), .. } => {
+                self.join_listed(places, place, identity)?;
+            }
+            _ => self.links.forget(place),
+        }
         let (dir, name) = places.parent(place)?;
-        let Some((own, _)) = found(entry_at((&*dir, name), None))? else {
+        let Some((own, status)) = found(entry_at((&*dir, name), None))? else {
             return self.make(places, place, entry, want);
         };
-        if !can_stay(&own.kind, &entry.kind) {
+        if !self.can_stay((&own, &status), entry) {
             self.make_room(places, place)?;
             return self.make(places, place, entry, want);
         }
@@ -304,53 +367,24 @@ impl ResyncTarget {
         self.note_replicated(places, place)
     }
 
-    /// Joins the names of one file. The file is compared under each name all the same, because it
-    /// may have changed since it was met under another.
-    fn fit_identity(
+    /// Joins a name to the first one of its file that an older source has listed. Such a source
+    /// compares the file under each name.
+    fn join_listed(
         &mut self,
         places: &mut ReplicatedDirectories,
         place: &Location,
-        entry: &ListedEntry,
+        identity: u64,
     ) -> io::Result<()> {
-        let identity = match entry.kind {
-            EntryKind::File { identity, .. } => identity,
-            _ => None,
-        };
-        // Another file has the place by now: names of the old one must not join it.
-        if let Some(old) = self.identified.get(place).copied()
-            && identity != Some(old)
+        self.links.add(identity, place);
+        let key = (place.root, identity);
+        if let Some((anchor, first)) = self.links.anchor(places, key)?
+            && first.kind == InodeKind::File
+            && places.status(place)?.is_none_or(|here| here.identity != first.identity)
         {
-            self.identified.remove(place);
-            self.identities.remove(&old);
+            self.relink(places, &anchor, place)?;
         }
-        let Some(identity) = identity else { return Ok(()) };
-        let first = match self.identities.get(&identity) {
-            Some(known) if known == place => return Ok(()),
-            Some(known) => open_file(places, known)?.map(|(_, stat)| (known.clone(), stat)),
-            None => None,
-        };
-        let Some((known, first)) = first else {
-            self.identify(identity, place);
-            return Ok(());
-        };
-        let (dir, name) = places.parent(place)?;
-        if dir.status(name).is_ok_and(|here| here.identity == first.identity) {
-            return Ok(());
-        }
-        self.make_room(places, place)?;
-        let (from_dir, from_name) = places.parent(&known)?;
-        let (dir, name) = places.parent(place)?;
-        from_dir.link(from_name, (&*dir, name))
-    }
-
-    fn identify(&mut self, identity: u64, place: &Location) {
-        if let Some(gone) = self.identities.remove(&identity) {
-            self.identified.remove(&gone);
-        }
-        if self.identities.len() < IDENTITIES_MAX {
-            self.identities.insert(identity, place.clone());
-            self.identified.insert(place.clone(), identity);
-        }
+        self.links.joined(key, place);
+        Ok(())
     }
 
     /// Frees a name. A directory that still holds excluded files is quarantined with them.
@@ -359,11 +393,29 @@ impl ResyncTarget {
         places: &mut ReplicatedDirectories,
         place: &Location,
     ) -> io::Result<()> {
-        if !self.remove(places, place)? && !places.excludes(place) {
+        if !self.remove(places, place)?
+            && !places.excludes(place)
+            && !mutant::active(Mutant::FileLeftoverBlocks)
+        {
             quarantine::displace(places, place, self.stamp)?;
             self.displaced += 1;
         }
         Ok(())
+    }
+
+    /// Removes what the source does not have. A directory that holds excluded files stays.
+    fn discard(
+        &mut self,
+        places: &mut ReplicatedDirectories,
+        dirty: &mut DirtySet,
+        place: &Location,
+    ) -> io::Result<()> {
+        self.links.forget(place);
+        if self.remove(places, place)? || places.excludes(place) {
+            return Ok(());
+        }
+        let leftover = MarkedItem::Tree { directory: place.clone() };
+        dirty.persist_own([leftover], OwnMark::Leftover).map_err(io::Error::other)
     }
 
     /// Returns whether the entry is gone.
@@ -405,17 +457,6 @@ fn linked(places: &mut ReplicatedDirectories, from: &Location, to: &Location) ->
 
 fn tolerating(kinds: &[ErrorKind], done: io::Result<()>) -> io::Result<()> {
     done.or_else(|error| if kinds.contains(&error.kind()) { Ok(()) } else { Err(error) })
-}
-
-/// Whether an entry of this kind can become the other without being made anew.
-fn can_stay(own: &EntryKind, other: &EntryKind) -> bool {
-    match (own, other) {
-        (EntryKind::File { identity: Some(_), .. }, EntryKind::File { identity: None, .. }) => {
-            false
-        }
-        (EntryKind::File { .. }, EntryKind::File { .. }) => true,
-        (own, other) => own == other,
-    }
 }
 
 /// Whether a file has several names.

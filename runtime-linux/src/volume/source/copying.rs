@@ -16,15 +16,15 @@ use havre_core::{
         item::{MarkedItem, ResyncStep, StepAnswer},
         quarantine::CopySize,
         source::{ResyncInput, SourceInput},
-        stream::ToTarget,
+        stream::{STREAM_PROTOCOL, ToTarget},
     },
     status::ResyncProgress,
     time::Instant,
 };
 use havre_replication::files::{
     directories::ReplicatedDirectories,
-    history::{ChangeCounter, CopyOrder, MarkedChanges},
-    resync::{CopyStop, CopyTally, ResyncSource, StepLink as _, copy_size},
+    history::{CopyOrder, MarkedChanges},
+    resync::{CopyStop, CopyTally, ResyncSource, copy_size},
 };
 
 use self::link::{ChannelLink, EncodedStep, PayloadPool};
@@ -69,10 +69,10 @@ struct CopyingRound {
 }
 
 impl CopyingRound {
-    fn new(places: &ReplicatedDirectories, counter: ChangeCounter, waker: &Arc<Waker>) -> Self {
+    fn new(source: ResyncSource, waker: &Arc<Waker>) -> Self {
         let pool = PayloadPool::default();
         let (link, reports, answers) = ChannelLink::new(pool.clone(), waker);
-        let worker = Arc::new(Mutex::new((ResyncSource::new(places.clone(), counter), link)));
+        let worker = Arc::new(Mutex::new((source, link)));
         let meter = CopyMeter::default();
         let sizes = Arc::default();
         Self { reports, answers, worker, pool, due: Vec::new(), hinted: false, meter, sizes }
@@ -89,6 +89,8 @@ pub(super) struct ItemCopying {
     places: ReplicatedDirectories,
     waker: Arc<Waker>,
     pub(super) changes: MarkedChanges,
+    /// The version of the stream for the next round.
+    pub(super) protocol: u16,
     yielding: CopyYield,
     pub(super) paused_until: Option<Instant>,
     /// The step that the machine is being told of.
@@ -99,12 +101,16 @@ impl ItemCopying {
     pub(super) fn new(places: ReplicatedDirectories, waker: &Arc<Waker>) -> Self {
         let changes = MarkedChanges::default();
         Self {
-            round: CopyingRound::new(&places, changes.counter(), waker),
+            round: CopyingRound::new(
+                ResyncSource::new(places.clone(), changes.counter(), STREAM_PROTOCOL),
+                waker,
+            ),
             reader: HelperThread::new("havre-resync", Arc::clone(waker)),
             measurer: HelperThread::new("havre-measure", Arc::clone(waker)),
             places,
             waker: Arc::clone(waker),
             changes,
+            protocol: STREAM_PROTOCOL,
             yielding: CopyYield::default(),
             paused_until: None,
             step: None,
@@ -113,7 +119,8 @@ impl ItemCopying {
 
     /// Ends the round without a report, and frees its memory.
     pub(super) fn end_round(&mut self) {
-        self.round = CopyingRound::new(&self.places, self.changes.counter(), &self.waker);
+        let source = ResyncSource::new(self.places.clone(), self.changes.counter(), self.protocol);
+        self.round = CopyingRound::new(source, &self.waker);
         self.changes.discard();
     }
 
@@ -167,8 +174,7 @@ impl ItemCopying {
             let Some(worker) = worker.upgrade() else { return };
             let (copier, link) = &mut *worker.lock().unwrap_or_else(PoisonError::into_inner);
             link.item = first;
-            let copied = (hints.iter().try_for_each(|hint| link.send(hint, Vec::new())))
-                .and_then(|()| copier.copy(&orders, link));
+            let copied = copier.hint(&hints, link).and_then(|()| copier.copy(&orders, link));
             // The loop may have cancelled meanwhile.
             let _ = link.conclude(match copied {
                 Ok(tally) => CopyingReport::Done { items, tally },

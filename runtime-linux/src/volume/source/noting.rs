@@ -5,9 +5,9 @@ use havre_core::replication::{
     intent::{MarkId, MarkSet},
     source::SourceInput,
 };
+use havre_replication::files::operation::FileOperation;
 
 use super::SourceDataPath;
-use crate::fuse::Operation;
 
 impl SourceDataPath {
     /// Before the machine hears of a change with these marks.
@@ -25,12 +25,12 @@ impl SourceDataPath {
     }
 
     /// After a change was made or has failed, perhaps halfway.
-    pub(super) fn note_applied(&mut self, marks: MarkSet, operation: &Operation) {
+    pub(super) fn note_applied(&mut self, marks: MarkSet, operation: FileOperation<'_>) {
         for mark in marks.as_slice() {
             if !self.machine.ships()
                 && let Some(item) = self.table.item(*mark)
             {
-                self.copying.changes.changed(*mark, item, operation.range());
+                self.copying.changes.applied(*mark, item, operation);
             } else {
                 self.copying.changes.forget(*mark);
             }

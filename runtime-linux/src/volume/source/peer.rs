@@ -31,6 +31,7 @@ impl SourceDataPath {
             active = true;
             if let ToSource::Hello(hello) = message {
                 self.limit_paths(hello.protocol);
+                self.copying.protocol = hello.protocol;
                 self.peer.connection = Some(connection);
                 self.input(SourceInput::Peer(PeerInput::Connected(hello)));
                 self.run();

@@ -204,7 +204,8 @@ impl TargetDataPath {
             (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
         });
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        self.fixer = ResyncTarget::new(aside, now).rewriting(!self.settings.trust.holds());
+        self.fixer = ResyncTarget::new(aside, now, self.quarantine.protocol)
+            .rewriting(!self.settings.trust.holds());
         self.send_marks();
     }
 

@@ -11,10 +11,12 @@ use havre_core::replication::{
     intent::MarkId,
     item::{MarkedItem, ResyncStep, StepAnswer},
     record::Location,
+    stream::STREAM_PROTOCOL,
 };
 use havre_harness::need;
 use havre_replication::files::{
     directories::ReplicatedDirectories,
+    dirty_set::DirtySet,
     exclusions::ExcludedEntries,
     history::{CopyOrder, MarkedChanges},
     quarantine::{FileQuarantine, ReplicatedFiles},
@@ -35,6 +37,8 @@ use crate::volume::{
 struct Direct {
     places: ReplicatedDirectories,
     fixer: ResyncTarget,
+    dirty: DirtySet,
+    _state: TempDir,
     written: u64,
     asked: u32,
     answers: VecDeque<StepAnswer>,
@@ -50,7 +54,10 @@ impl Direct {
         if matches!(step, ResyncStep::Write { .. }) {
             self.written += payload.len() as u64;
         }
-        let answer = self.fixer.step(&mut self.places, &step, payload).map_err(CopyStop::Local)?;
+        let answer = self
+            .fixer
+            .step(&mut self.places, &mut self.dirty, &step, payload)
+            .map_err(CopyStop::Local)?;
         if let (ResyncStep::Write { .. } | ResyncStep::Compare { .. }, Some(look)) =
             (&step, &mut self.look)
         {
@@ -91,11 +98,14 @@ impl Pair {
     fn new() -> Self {
         let (from, to) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
         let changes = MarkedChanges::default();
-        let copier = ResyncSource::new(places(from.path()), changes.counter());
-        let (places, fixer) = (places(to.path()), ResyncTarget::default());
+        let copier = ResyncSource::new(places(from.path()), changes.counter(), STREAM_PROTOCOL);
+        let (places, fixer) = (places(to.path()), ResyncTarget::new(None, 0, STREAM_PROTOCOL));
+        let state = tempdir().expect("tempdir");
         let link = Direct {
             places,
             fixer,
+            dirty: crate::volume::marklog::open_dirty_set(state.path(), "marks").expect("open"),
+            _state: state,
             written: 0,
             asked: 0,
             answers: VecDeque::new(),

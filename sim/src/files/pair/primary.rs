@@ -28,6 +28,7 @@ use havre_replication::files::{
     dirty_set::DirtySet,
     encoder::ChangeEncoder,
     history::{CopyOrder, MarkedChanges},
+    links::LinkIndex,
     resync::{CopyStop, CopyTally, ResyncSource},
     selection::{DirtySelection, SelectionContext},
 };
@@ -70,6 +71,7 @@ pub(super) struct Primary {
     places: ReplicatedDirectories,
     dirty: DirtySet,
     selection: DirtySelection,
+    links: LinkIndex,
     encoder: ChangeEncoder,
     history: MarkedChanges,
     calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, MarkSet)>,
@@ -99,6 +101,7 @@ impl Primary {
             places,
             dirty,
             selection: DirtySelection::default(),
+            links: LinkIndex::default(),
             encoder: ChangeEncoder::default(),
             history: MarkedChanges::new(GEOMETRY),
             calls: BTreeMap::new(),
@@ -209,6 +212,7 @@ impl Primary {
             table: &mut self.dirty,
             places: &self.places,
             files: &mut self.application,
+            links: &mut self.links,
             root: 0,
         };
         let marks = self.selection.marks(&mut context, call.operation());
@@ -231,12 +235,18 @@ impl Primary {
     fn apply(&mut self, ticket: RequestTicket) {
         let ((_, call, marks), ships) = (&self.calls[&ticket], self.machine.ships());
         if ships {
-            self.encoder.before(ticket, call.operation(), &mut self.application, &self.places);
+            self.encoder.before(
+                ticket,
+                call.operation(),
+                &mut self.application,
+                &mut self.links,
+                &self.places,
+            );
         }
         let done = self.application.apply(call);
         for mark in marks.as_slice() {
             match self.dirty.item(*mark).filter(|_| !ships) {
-                Some(item) => self.history.changed(*mark, item, call.range.as_ref()),
+                Some(item) => self.history.applied(*mark, item, call.operation()),
                 None => self.history.forget(*mark),
             }
         }
@@ -372,7 +382,8 @@ impl Primary {
         let (items, orders): (Vec<_>, Vec<_>) = self.due.drain(..).unzip();
         items.first()?;
         let hints = if self.resync.is_none() { self.dirty.hints() } else { Vec::new() };
-        let new = || ResyncSource::new(self.places.clone(), self.history.counter());
+        let protocol = self.protocol?;
+        let new = || ResyncSource::new(self.places.clone(), self.history.counter(), protocol);
         Some((self.resync.take().unwrap_or_else(new), CopyBatch { items, orders, hints }))
     }
 

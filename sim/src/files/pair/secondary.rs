@@ -8,7 +8,9 @@ use havre_core::{
         stream::{ItemKey, StreamElement, ToSource, ToTarget},
     },
 };
-use havre_replication::files::{apply::ChangeApplier, dirty_set::DirtySet, resync::ResyncTarget};
+use havre_replication::files::{
+    apply::ChangeApplier, dirty_set::DirtySet, links::under_other_names, resync::ResyncTarget,
+};
 
 use super::node::FileNode;
 
@@ -46,8 +48,11 @@ impl Secondary {
                 self.node.fs.sync_all();
                 self.stream = Some((after, after));
                 self.applier.unbind_all();
-                self.resync = ResyncTarget::new(None, 0);
-                let _ = protocol;
+                self.resync = ResyncTarget::new(None, 0, protocol);
+                let items: Vec<_> = self.dirty.items().cloned().collect();
+                let more =
+                    under_other_names(self.applier.places(), &items).expect("it can be read");
+                more.into_iter().for_each(|item| self.mark(item));
                 let marks = self.dirty.marks();
                 let items = marks.iter().filter_map(|mark| self.dirty.item(*mark));
                 let items = items.map(|item| ItemKey(item.encode())).collect();
@@ -63,9 +68,9 @@ impl Secondary {
                 let items = items.iter().map(|item| MarkedItem::decode(&item.0).expect("an item"));
                 let marks: Vec<_> = items.map(|item| self.dirty.id(item)).collect();
                 if cleared {
-                    self.dirty.clear_now(&marks);
+                    self.dirty.clear_told(&marks);
                 } else {
-                    self.dirty.persist(&marks).expect("the log takes everything");
+                    self.dirty.persist_told(&marks).expect("the log takes everything");
                 }
             }
             ToTarget::Element { seq, element } => return self.take(seq, &element, payload),
@@ -105,16 +110,22 @@ impl Secondary {
                     bytes = &bytes[used..];
                     self.applier.apply(&change, payload).map_err(|error| error.to_string())?;
                 }
-                Ok(None)
+                self.applier.mark_leftovers(&mut self.dirty).map(|()| None)
             }
             StreamElement::Item { item, body } => {
                 let step = ResyncStep::decode(body).expect("a step");
-                let answer = self.resync.step(self.applier.places(), &step, payload);
+                let answer =
+                    self.resync.step(self.applier.places(), &mut self.dirty, &step, payload);
                 let answer = answer.map_err(|error| format!("{step:?}: {error}"))?;
                 Ok(answer
                     .map(|answer| ToSource::Answer { item: item.clone(), body: answer.encode() }))
             }
-            StreamElement::SyncPoint | StreamElement::CaughtUp { .. } => Ok(None),
+            StreamElement::CaughtUp { .. } => {
+                self.node.fs.sync_all();
+                self.dirty.resync_ended();
+                Ok(None)
+            }
+            StreamElement::SyncPoint => Ok(None),
         }
     }
 }

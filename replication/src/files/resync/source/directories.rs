@@ -1,23 +1,23 @@
 //! Makes directories equal. One that the target has is listed to it, and it says what it wants; of
 //! one that it has just made, files are sent without a question.
 
+use std::collections::BTreeSet;
+
 use havre_core::replication::{
     item::{EntryKind, LISTING_BYTES, ListedEntry, MissingPart, ResyncStep, StepAnswer},
     record::Location,
 };
 
-use super::{CopyDepth, ResyncSource, unless_absent};
+use super::{CopyDepth, ResyncSource, WHOLE_MAX};
 use crate::{
     files::resync::{
         content::CopiedFile,
         link::{Conversation, CopyStop},
         scan::{entry_at, open_file_at},
     },
-    fs::{FileHandle, InodeKind, found},
+    fs::{FileHandle, InodeKind, InodeStatus, found},
 };
 
-/// Attempts to bring the directories above an item to the target.
-const ATTEMPTS_MAX: u32 = 2;
 /// Entries of a fresh directory about which questions are open at once.
 const QUESTIONS_MAX: usize = 1_024;
 
@@ -27,12 +27,22 @@ pub(super) struct DueDirectory {
     pub(super) depth: CopyDepth,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ListingScope {
+    /// Every name of the directory: the target removes what is not listed.
+    All,
+    /// The names that are known to have changed.
+    Some,
+}
+
 /// Some entries of a directory.
 pub(super) struct Listing {
     /// The last name of the listing before.
     pub(super) after: Vec<u8>,
     pub(super) ends: bool,
     pub(super) entries: Vec<ListedEntry>,
+    /// Those of the entries that are files with several names, and are left to `linked.rs`.
+    pub(super) linked: Vec<Location>,
 }
 
 impl ResyncSource {
@@ -42,51 +52,89 @@ impl ResyncSource {
         depth: CopyDepth,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
-        let mut due = vec![DueDirectory { directory: directory.clone(), depth }];
+        self.directories(vec![DueDirectory { directory: directory.clone(), depth }], talk)
+    }
+
+    fn directories(
+        &mut self,
+        mut due: Vec<DueDirectory>,
+        talk: &mut Conversation<'_>,
+    ) -> Result<(), CopyStop> {
         while let Some(next) = due.pop() {
             let upto = self.counter.now();
             // The directory that has this name now, not one that had it when it was kept open.
             self.places.forget_parents();
-            let done = match next.depth {
-                CopyDepth::Fresh => self.fill(&next.directory, &mut due, talk),
-                CopyDepth::Shallow | CopyDepth::Deep => self.list(&next, &mut due, talk),
+            let Some(dir) = found(self.places.directory(&next.directory))? else {
+                self.replace(&next.directory, InodeKind::Directory, talk)?;
+                continue;
             };
-            if done.is_ok() && next.depth != CopyDepth::Shallow {
+            if !self.is_exact && self.listed.len() < WHOLE_MAX {
+                self.listed.insert(next.directory.clone(), upto);
+            }
+            let entries = dir.entries()?;
+            if next.depth == CopyDepth::Fresh {
+                self.fill((&next.directory, &*dir), entries, &mut due, talk)?;
+            } else {
+                let names = entries.into_iter().map(|(name, _)| name);
+                self.list((&next, &*dir), (names, ListingScope::All), &mut due, talk)?;
+            }
+            if next.depth != CopyDepth::Shallow {
+                let upto =
+                    if self.links.compared.is_empty() { upto } else { self.links.compared_upto };
                 self.note_whole(&next.directory, upto);
             }
-            unless_absent(done)?;
         }
         Ok(())
+    }
+
+    /// Makes only these entries of a directory equal, as a listing would.
+    pub(super) fn some_entries(
+        &mut self,
+        directory: &Location,
+        names: &BTreeSet<Vec<u8>>,
+        talk: &mut Conversation<'_>,
+    ) -> Result<(), CopyStop> {
+        let Some(dir) = found(self.places.directory(directory))? else {
+            return self.replace(directory, InodeKind::Directory, talk);
+        };
+        let due = DueDirectory { directory: directory.clone(), depth: CopyDepth::Shallow };
+        let mut more = Vec::new();
+        self.list((&due, &*dir), (names.iter().cloned(), ListingScope::Some), &mut more, talk)?;
+        self.directories(more, talk)
     }
 
     /// Sends the entries of a directory that is empty on the target.
     fn fill(
         &mut self,
-        directory: &Location,
+        (directory, dir): (&Location, &dyn FileHandle),
+        mut entries: Vec<(Vec<u8>, InodeKind)>,
         more: &mut Vec<DueDirectory>,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
-        let dir = self.places.directory(directory)?;
-        let mut entries = dir.entries()?;
         // Questions first: their answers come while the files are sent.
         entries.sort_by_key(|(_, kind)| *kind == InodeKind::File);
         for some in entries.chunks(QUESTIONS_MAX) {
-            let mut asked = Vec::new();
+            let (mut asked, mut linked) = (Vec::new(), Vec::new());
             for (name, kind) in some {
                 let place = directory.join(name);
                 let is_file = *kind == InodeKind::File;
                 if self.places.excludes_as(&place, || *kind == InodeKind::Directory)
-                    || is_file && self.send_if_single(&*dir, name, &place, talk)?
+                    || is_file && self.send_if_single(dir, name, &place, talk)?
                 {
                     continue;
                 }
-                if let Some(step) = self.inspection(&place)? {
-                    asked.push((talk.ask_ahead(&step)?, place, is_file));
+                match self.describe(&place)? {
+                    Some((_, status)) if self.is_linked(&status) => linked.push(place),
+                    Some((entry, _)) => {
+                        let step = ResyncStep::Inspect { at: place.clone(), entry };
+                        asked.push((talk.ask_ahead(&step)?, place, is_file));
+                    }
+                    None => {}
                 }
             }
             for (question, place, is_file) in asked {
                 let StepAnswer::Wanted(wants) = talk.answer(question)? else {
-                    return Err(CopyStop::Peer("a directory is missing that was made just now"));
+                    return Err(CopyStop::VANISHED);
                 };
                 // Joined to another name, under which it may have changed since it was sent.
                 let joined = is_file && wants.iter().all(|(_, want)| *want != MissingPart::Content);
@@ -95,6 +143,7 @@ impl ResyncSource {
                     self.satisfy_or_note(&place, want, more, talk)?;
                 }
             }
+            self.linked(&linked, CopyDepth::Deep, talk)?;
         }
         Ok(())
     }
@@ -131,49 +180,75 @@ impl ResyncSource {
 
     fn list(
         &mut self,
-        due: &DueDirectory,
+        (due, dir): (&DueDirectory, &dyn FileHandle),
+        (names, scope): (impl Iterator<Item = Vec<u8>>, ListingScope),
         more: &mut Vec<DueDirectory>,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
-        let dir = self.places.directory(&due.directory)?;
-        let mut names = dir.entries()?.into_iter().map(|(name, _)| name).peekable();
+        let mut names = names.peekable();
         let (mut after, mut lacked_all) = (Vec::new(), false);
         loop {
-            let (mut entries, mut bytes) = (Vec::new(), 0);
+            let (mut entries, mut linked, mut bytes) = (Vec::new(), Vec::new(), 0);
             // A target that lacked all entries of the last listing needs no digests.
             let digests = (!lacked_all).then_some(self.places.geometry().block_bytes);
             while bytes < LISTING_BYTES
                 && let Some(name) = names.next()
             {
-                if !self.places.excludes(&due.directory.join(&name))
-                    && let Some((entry, _)) = found(entry_at((&*dir, &name), digests))?
-                {
-                    bytes += entry.encoded_len_max();
-                    entries.push(entry);
+                let place = due.directory.join(&name);
+                let is_directory = |it: &InodeStatus| it.kind == InodeKind::Directory;
+                let described = found(entry_at((dir, &name), digests))?.filter(|(_, status)| {
+                    !self.places.excludes_as(&place, || is_directory(status))
+                });
+                match described {
+                    Some((mut entry, status)) => {
+                        if self.is_linked(&status) {
+                            // That is the kind of entry which the target leaves alone.
+                            let identity = Some(status.identity.inode);
+                            entry.kind = EntryKind::File { size: 0, identity, digest: None };
+                            linked.push(place);
+                        }
+                        bytes += entry.encoded_len_max();
+                        entries.push(entry);
+                    }
+                    None if scope == ListingScope::Some => self.gone(&place, talk)?,
+                    None => {}
                 }
             }
-            let (ends, count) = (names.peek().is_none(), entries.len());
+            let (is_last, count) = (names.peek().is_none(), entries.len());
             let last = entries.last().map(|entry| entry.name.clone());
-            lacked_all =
-                self.send_list(due, Listing { after, ends, entries }, more, talk)? == count;
-            match last {
-                Some(name) if !ends => after = name,
+            let listing = match (scope, &last) {
+                (ListingScope::All, _) => Listing { after, ends: is_last, entries, linked },
+                // No name lies after the last one and up to it, so the target removes nothing.
+                (ListingScope::Some, Some(last)) => {
+                    Listing { after: last.clone(), ends: false, entries, linked }
+                }
+                (ListingScope::Some, None) => return Ok(()),
+            };
+            match (self.send_list(due, listing, more, talk)?, last) {
+                (Some(lacked), Some(name)) if !is_last => {
+                    (after, lacked_all) = (name, lacked == count)
+                }
                 _ => return Ok(()),
             }
         }
     }
 
-    /// Says how many of the entries the target lacked.
+    /// Says how many of the entries the target lacked; `None` if it lacked the directory itself,
+    /// which has then been sent completely.
     pub(super) fn send_list(
         &mut self,
         due: &DueDirectory,
-        Listing { after, ends, entries }: Listing,
+        Listing { after, ends, entries, linked }: Listing,
         more: &mut Vec<DueDirectory>,
         talk: &mut Conversation<'_>,
-    ) -> Result<usize, CopyStop> {
+    ) -> Result<Option<usize>, CopyStop> {
         let step = ResyncStep::List { directory: due.directory.clone(), after, ends, entries };
-        let wants = self.wants(&due.directory, &step, talk)?;
-        let ResyncStep::List { entries, .. } = step else { return Ok(0) };
+        let wants = match talk.ask(&step)? {
+            StepAnswer::Wanted(wants) => wants,
+            StepAnswer::Absent => return self.inspect(&due.directory, talk).map(|()| None),
+            StepAnswer::Blocks(_) => return Err(CopyStop::MISFIT),
+        };
+        let ResyncStep::List { entries, .. } = step else { return Ok(None) };
         let (mut served, mut lacked) = (vec![false; entries.len()], 0);
         for (index, want) in wants {
             let index = index as usize;
@@ -196,22 +271,7 @@ impl ResyncSource {
                 _ => {}
             }
         }
-        Ok(lacked)
-    }
-
-    fn wants(
-        &mut self,
-        directory: &Location,
-        listing: &ResyncStep,
-        talk: &mut Conversation<'_>,
-    ) -> Result<Vec<(u32, MissingPart)>, CopyStop> {
-        for _ in 0..ATTEMPTS_MAX {
-            match talk.ask(listing)? {
-                StepAnswer::Wanted(wants) => return Ok(wants),
-                StepAnswer::Absent => self.bring(directory, talk)?,
-                StepAnswer::Blocks(_) => return Err(CopyStop::MISFIT),
-            }
-        }
-        Err(CopyStop::Peer("a directory cannot be made"))
+        self.linked(&linked, due.depth, talk)?;
+        Ok(Some(lacked))
     }
 }

@@ -32,7 +32,11 @@ fn subdirectory(number: u32) -> ListedEntry {
 
 #[test]
 fn each_subdirectory_of_many_listings_is_visited_once() {
-    let mut copier = ResyncSource::new(ReplicatedDirectories::new([]), ChangeCounter::default());
+    let mut copier = ResyncSource::new(
+        ReplicatedDirectories::new([]),
+        ChangeCounter::default(),
+        STREAM_PROTOCOL_LINKS,
+    );
     let due = DueDirectory { directory: Location::new(0, *b"d"), depth: CopyDepth::Deep };
     let mut more = Vec::new();
     for list in 0..100 {
@@ -40,7 +44,7 @@ fn each_subdirectory_of_many_listings_is_visited_once() {
         copier
             .send_list(
                 &due,
-                Listing { after: Vec::new(), ends: false, entries },
+                Listing { after: Vec::new(), ends: false, entries, linked: Vec::new() },
                 &mut more,
                 &mut Conversation::new(&mut Complete),
             )

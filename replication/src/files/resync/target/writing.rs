@@ -96,11 +96,12 @@ impl ResyncTarget {
         let made = if self.empty.remove(file) {
             places.open(file, OpenFor::Writing)?
         } else {
+            self.links.forget(file);
             let (dir, name) = places.parent(file)?;
             let make = || dir.create(name, PRIVATE);
             match make() {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                    self.remove(places, file)?;
+                    self.make_room(places, file)?;
                     make()?
                 }
                 made => made?,

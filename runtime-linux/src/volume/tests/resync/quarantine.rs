@@ -8,13 +8,14 @@ impl Pair {
     /// Starts an attempt at a resync that quarantines.
     pub(super) fn quarantine(&mut self, replicated: ReplicatedFiles) {
         let aside = FileQuarantine::new("g3", [0].into(), replicated);
-        self.link.fixer = ResyncTarget::new(Some(aside), 0);
+        self.link.fixer = ResyncTarget::new(Some(aside), 0, STREAM_PROTOCOL);
         self.next_pass();
     }
 
     /// Forgets which trees were copied, so that they are compared again.
     fn next_pass(&mut self) {
-        self.copier = ResyncSource::new(places(self.from.path()), self.changes.counter());
+        self.copier =
+            ResyncSource::new(places(self.from.path()), self.changes.counter(), STREAM_PROTOCOL);
     }
 
     #[track_caller]

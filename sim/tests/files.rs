@@ -1,0 +1,70 @@
+//! The data path of directories keeps its promises on simulated file systems, and the simulator
+//! finds the bugs that are planted in it.
+
+use std::path::{Path, PathBuf};
+
+use havre_core::mutant::{self, Mutant};
+use havre_sim::{
+    command::directories::run_script,
+    files::{
+        FileRunOptions, run,
+        script::{FileScript, FileStep, PairAction},
+        search::{FileSearch, FileSearchTally, drawn},
+    },
+};
+
+fn scripts() -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/files");
+    let entries = std::fs::read_dir(folder).expect("the folder of the scripts");
+    entries.map(|entry| entry.expect("an entry").path()).collect()
+}
+
+fn searched(search: impl FnOnce(&mut FileSearch<'_>)) -> FileSearchTally {
+    let mut fail = |finding| panic!("{finding:?}");
+    let mut searching = FileSearch::new(FileRunOptions::default(), &mut fail);
+    search(&mut searching);
+    searching.tally
+}
+
+#[test]
+fn every_regression_script_passes() {
+    assert!(scripts().len() >= 18);
+    for path in scripts() {
+        let finding = run_script(&path).expect("it is a script");
+        assert!(finding.is_none(), "{}: {finding:?}", path.display());
+    }
+}
+
+#[test]
+fn each_planted_bug_is_found_by_a_script() {
+    for planted in Mutant::ALL.iter().filter(|mutant| mutant.name().starts_with("File")) {
+        mutant::select(Some(*planted));
+        let is_found = scripts().iter().any(|path| run_script(path).expect("a script").is_some());
+        mutant::select(None);
+        assert!(is_found, "{} is not found", planted.name());
+    }
+}
+
+#[test]
+fn no_single_operation_lets_the_copies_differ() {
+    assert!(searched(|search| search.enumerate(1, (0, 1))).runs > 2_000);
+}
+
+#[test]
+fn long_scripts_with_power_cuts_end_in_equal_copies() {
+    let tally = searched(|search| assert!((1..=100).all(|seed| search.draw(seed))));
+    assert!(tally.operations > 5_000, "{tally:?}");
+}
+
+/// A peer of version 2 cannot keep hard links together, so the scripts begin without any.
+#[test]
+fn a_peer_with_an_older_stream_gets_equal_copies_of_files_with_one_name() {
+    let start: FileScript = "remove d/b; checkpoint".parse().expect("a script");
+    for seed in 1..=100 {
+        let links = |step: &FileStep| matches!(step, FileStep::Between(PairAction::Link, ..));
+        let steps = drawn(seed).0.into_iter().filter(|step| !links(step));
+        let script = FileScript(start.0.iter().cloned().chain(steps).collect());
+        let ended = run(&script, FileRunOptions { seed, protocol: 2, judges_every_step: false });
+        assert!(ended.is_ok(), "seed {seed}: {ended:?}");
+    }
+}
