@@ -12,8 +12,8 @@ use crate::config::{
     value::path_parts,
 };
 
-/// Most replicated directories of one module.
-const DIRECTORIES_MAX: usize = 1_024;
+/// Most replicated directories of one module: the stream and the mark log number them in one byte.
+const DIRECTORIES_MAX: usize = 1 << u8::BITS;
 
 pub(super) fn build(
     service: ElementReader<'_>,
@@ -46,8 +46,9 @@ pub(super) fn build(
     let mut earlier: Vec<Vec<String>> = Vec::new();
     for view in view.children("replicated") {
         if config.directories.len() == DIRECTORIES_MAX {
-            let message = format!("more than {DIRECTORIES_MAX} replicated directories");
-            report.error(view.at(), message, "replicate the directory around them");
+            let message = format!("a module replicates at most {DIRECTORIES_MAX} directories");
+            let remedy = "replicate the directory around them, or make two modules";
+            report.error(view.at(), message, remedy);
             break;
         }
         let Some(directory) = replicated(view, report) else { continue };

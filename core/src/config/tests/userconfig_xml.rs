@@ -155,6 +155,16 @@ fn a_mirror_needs_networks_of_exactly_two_nodes() {
 }
 
 #[test]
+fn a_module_has_no_more_directories_than_a_location_can_number() {
+    let rfs = |count: usize| {
+        let all: String = (0..count).map(|n| format!("<replicated dir='/{n}'/>")).collect();
+        mirror(&format!("<rfs>{all}</rfs>"))
+    };
+    accepted(&rfs(256));
+    has(&errors(&rfs(257)), "a module replicates at most 256 directories");
+}
+
+#[test]
 fn replicated_directories_are_distinct_and_not_nested() {
     let rfs = |a: &str, b: &str| {
         mirror(&format!("<rfs><replicated dir=\"{a}\"/><replicated dir=\"{b}\"/></rfs>"))
