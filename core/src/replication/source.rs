@@ -211,6 +211,11 @@ impl ReplicationSource {
         }
     }
 
+    /// The version of the stream that was agreed last.
+    pub const fn protocol(&self) -> u16 {
+        self.protocol
+    }
+
     pub const fn intent(&self) -> &Intent {
         &self.intent
     }

@@ -34,11 +34,13 @@ use crate::{
 
 /// Newest version of this stream that this release speaks. From version 2 on paths may be longer:
 /// [`PATH_BYTES_MAX_BEFORE`](super::record::PATH_BYTES_MAX_BEFORE) is the limit of version 1.
-pub const STREAM_PROTOCOL: u16 = 3;
+pub const STREAM_PROTOCOL: u16 = 4;
 /// First version that has [`ToSource::SizesWanted`] and [`ToTarget::Sizes`].
 pub const STREAM_PROTOCOL_SIZES: u16 = 3;
 /// First version that has [`ToTarget::Marked`].
 pub const STREAM_PROTOCOL_MARKED: u16 = 3;
+/// First version in which the target of a block volume says which of its regions hold data.
+pub const STREAM_PROTOCOL_HOLES: u16 = 4;
 /// Oldest version that it speaks.
 pub const STREAM_PROTOCOL_OLDEST: u16 = 1;
 /// Longest header of a frame.

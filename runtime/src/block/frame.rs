@@ -24,6 +24,8 @@ pub(super) enum BlockStep {
     Zero,
     /// Asks which pieces of a region differ from the digests that follow.
     Compare(DiskShape),
+    /// Asks for the first regions that hold data, from this one on.
+    Survey(DiskShape),
 }
 
 impl BlockStep {
@@ -32,6 +34,7 @@ impl BlockStep {
             Self::Write => (b'w', DiskShape::default()),
             Self::Zero => (b'z', DiskShape::default()),
             Self::Compare(shape) => (b'?', shape),
+            Self::Survey(shape) => (b's', shape),
         };
         let mut head = [0; HEAD_BYTES];
         head[..2].copy_from_slice(&[kind, extent.disk]);
@@ -45,7 +48,7 @@ impl BlockStep {
     pub(super) const fn data_bytes(self, extent: DiskExtent) -> usize {
         match self {
             Self::Write => extent.len as usize,
-            Self::Zero => 0,
+            Self::Zero | Self::Survey(_) => 0,
             Self::Compare(_) => DIGESTS_BYTES,
         }
     }
@@ -62,6 +65,7 @@ impl BlockStep {
             b'w' => (Self::Write, TRANSFER_BYTES_MAX as u32),
             b'z' => (Self::Zero, ZERO_BYTES_MAX),
             b'?' => (Self::Compare(DiskShape { size, origin }), REGION_BYTES as u32),
+            b's' => (Self::Survey(DiskShape { size, origin }), REGION_BYTES as u32),
             _ => return None,
         };
         let extent = DiskExtent { disk, offset, len };
@@ -78,6 +82,11 @@ pub(super) fn key_of(mark: MarkId) -> ItemKey {
 /// Reads an item's key, or the set of pieces in an answer.
 pub(super) fn number_in(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_le_bytes)
+}
+
+/// Reads the regions in the answer to a survey.
+pub(super) fn numbers_in(bytes: &[u8]) -> Option<Vec<u64>> {
+    bytes.chunks(size_of::<u64>()).map(number_in).collect()
 }
 
 /// The pieces of `region` that `extent` touches.
@@ -99,7 +108,9 @@ mod tests {
         let head = b"?\x02\0\x20\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x01\0\0\x07\0\0\0\0\0\0\0";
         let compare = BlockStep::Compare(DiskShape { size: 1 << 40, origin: 7 });
         assert_eq!(&compare.encode(extent), head);
-        for step in [BlockStep::Write, BlockStep::Zero, compare] {
+        let survey = BlockStep::Survey(DiskShape { size: 1 << 40, origin: 7 });
+        assert_eq!(survey.encode(extent)[..], [b"s", &head[1..]].concat());
+        for step in [BlockStep::Write, BlockStep::Zero, compare, survey] {
             let data = vec![7; step.data_bytes(extent)];
             let payload = [&step.encode(extent)[..], &data].concat();
             assert_eq!(BlockStep::decode(&payload), Some((step, extent, &data[..])));

@@ -10,6 +10,7 @@
 
 use std::{
     fs, io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::{
         Mutex,
@@ -17,7 +18,7 @@ use std::{
     },
 };
 
-use havre_core::replication::label::CopyLabel;
+use havre_core::replication::{label::CopyLabel, source::ENUMERATE_MAX};
 
 use super::{BLOCK_BYTES, BlockBuffer, DiskExtent, ImageFile, ImageOpener, request::REGION_BYTES};
 use crate::{cluster::random, store};
@@ -277,6 +278,28 @@ impl DiskImage {
 
     pub(super) fn is_hole(&self, extent: DiskExtent) -> bool {
         self.position(extent).is_ok_and(|start| self.file.is_hole(start, extent.len.into()))
+    }
+
+    /// The first [`ENUMERATE_MAX`] regions from `first` on that may hold data.
+    pub(super) fn regions_with_data(&self, first: u64) -> Vec<u64> {
+        let mut found = Vec::new();
+        self.find_data(first..self.size().div_ceil(REGION_BYTES), &mut found);
+        found
+    }
+
+    fn find_data(&self, Range { start, end }: Range<u64>, found: &mut Vec<u64>) {
+        if start >= end || found.len() == ENUMERATE_MAX {
+            return;
+        }
+        let len = (end * REGION_BYTES).min(self.size()) - start * REGION_BYTES;
+        match start.midpoint(end) {
+            _ if self.file.is_hole(HEADER_BYTES + start * REGION_BYTES, len) => {}
+            middle if middle == start => found.push(start),
+            middle => {
+                self.find_data(start..middle, found);
+                self.find_data(middle..end, found);
+            }
+        }
     }
 
     pub(super) fn flush(&self) -> io::Result<()> {

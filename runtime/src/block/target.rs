@@ -30,7 +30,7 @@ use super::{
     request::place_of,
     role::RoleReports,
     waker::LoopWaker,
-    work::{DiskWork, failure_in_words},
+    work::{DiskWork, failure_in_words, surveyed},
 };
 use crate::volume::dialer::{ANSWER_LIMIT, FromSource, SourceConnection};
 
@@ -196,9 +196,17 @@ impl BlockTarget {
     fn job_ended(&mut self, ImageJob { purpose, work, buffer, result }: ImageJob<TargetJob>) {
         match purpose {
             Some(TargetJob::Element { seq, disk }) => {
-                if let (DiskWork::Compare { region, .. }, Ok(())) = (work, &result) {
-                    let body = differing_pieces(&buffer).to_le_bytes().to_vec();
-                    self.peer.send(&ToSource::Answer { item: key_of(region.mark()), body });
+                let mut answer = |mark, body: &[u8]| {
+                    self.peer.send(&ToSource::Answer { item: key_of(mark), body: body.to_vec() });
+                };
+                match (work, &result) {
+                    (DiskWork::Compare { region, .. }, Ok(())) => {
+                        answer(region.mark(), &differing_pieces(&buffer).to_le_bytes());
+                    }
+                    (DiskWork::Survey { .. }, Ok(())) => {
+                        answer(MarkId::EVERYTHING, surveyed(&buffer));
+                    }
+                    _ => {}
                 }
                 self.buffers.push(buffer);
                 let image = self.queue.disks().image(disk);
@@ -294,6 +302,7 @@ fn unpack(payload: &[u8], buffer: &mut [u8]) -> Option<(u8, DiskWork)> {
         BlockStep::Write => (0, DiskWork::Write(extent)),
         BlockStep::Zero => (0, DiskWork::Zero(extent)),
         BlockStep::Compare(shape) => (DIGESTS_BYTES, DiskWork::Compare { region: extent, shape }),
+        BlockStep::Survey(shape) => (0, DiskWork::Survey { region: extent, shape: Some(shape) }),
     };
     buffer[at..at + data.len()].copy_from_slice(data);
     Some((extent.disk, work))

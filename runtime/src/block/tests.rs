@@ -1,6 +1,7 @@
 //! Two block volumes in one process, with real sockets and threads, on disks in memory.
 
 mod disk;
+mod holes;
 mod node;
 
 use std::{
@@ -337,19 +338,4 @@ fn a_disk_that_was_left_out_is_neither_trusted_nor_overwritten() {
     assert!(node.try_order(VolumeRequest::Prepare).is_err_and(|text| text.contains("left out")));
     node.follow(3, None);
     node.hear("diverged");
-}
-
-#[test]
-fn a_first_copy_knows_its_whole_size_from_the_start() {
-    let [source, mut target] = pair(Received);
-    source.close();
-    let image = DiskImage::open(disk::open, &source.settings.images[1]);
-    image.and_then(|image| image.enlarge(1 << 40)).expect("it grows");
-    source.serve(1);
-    target.follow(1, None);
-    let progress = std::iter::repeat_with(|| target.hear("Progress")).find_map(|news| match news {
-        VolumeNews::Progress(progress) if progress.bytes_done > 1 << 28 => Some(progress),
-        _ => None,
-    });
-    assert!(progress.is_some_and(|told| told.bytes_total.abs_diff(1 << 40) < 1 << 30));
 }

@@ -11,6 +11,7 @@ use super::{
     frame::{DIGEST_BYTES, DIGESTS_BYTES, PIECE_BYTES},
     image::DiskShape,
     label::ImageUse,
+    request::REGION_BYTES,
 };
 
 #[derive(Debug)]
@@ -29,6 +30,12 @@ pub(super) enum DiskWork {
     Compare {
         region: DiskExtent,
         shape: DiskShape,
+    },
+    /// Finds the first regions with data, from this one on; [`surveyed`] takes them out of the
+    /// buffer. A target first gives its disk the source's size.
+    Survey {
+        region: DiskExtent,
+        shape: Option<DiskShape>,
     },
     Mark(Vec<MarkId>),
     /// The same, and later writes wait for it.
@@ -102,12 +109,28 @@ impl DiskWork {
                 image.take_shape(shape)?;
                 digest(image, region, buffer, scratch)
             }
+            Self::Survey { region, shape } => {
+                let image = disks.image(region.disk);
+                shape.map_or(Ok(()), |shape| image.take_shape(shape))?;
+                let found = image.regions_with_data(region.offset / REGION_BYTES);
+                let numbers = [found.len() as u64].into_iter().chain(found);
+                for (place, number) in buffer.as_chunks_mut().0.iter_mut().zip(numbers) {
+                    *place = number.to_le_bytes();
+                }
+                Ok(())
+            }
             Self::Mark(ref marks) | Self::MarkFirst(ref marks) => disks.mark(marks),
             Self::Unmark(ref marks) => disks.unmark(marks),
             Self::CheckLabels => disks.check_in_place(),
             Self::RenewLabels => disks.renew_labels(ImageUse::InUse),
         }
     }
+}
+
+/// The regions that a survey has found, as an answer lists them.
+pub(super) fn surveyed(buffer: &[u8]) -> &[u8] {
+    let (count, regions) = buffer.as_chunks().0.split_first().expect("a buffer is not empty");
+    regions[..u64::from_le_bytes(*count) as usize].as_flattened()
 }
 
 fn digest(

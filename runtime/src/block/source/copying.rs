@@ -1,7 +1,8 @@
 //! Compares regions with the target's, and sends the pieces that differ.
 //!
 //! A region is compared once in a resynchronisation. From then on the pieces that are written are
-//! known, and later passes send only those.
+//! known, and later passes send only those. A full resync leaves out the regions that are holes in
+//! both copies: both nodes survey their images for the next regions with data.
 
 use std::{collections::BTreeMap, io};
 
@@ -9,7 +10,7 @@ use havre_core::{
     replication::{
         intent::MarkId,
         source::{ENUMERATE_MAX, ResyncInput, SourceAction, SourceInput},
-        stream::StreamElement,
+        stream::{STREAM_PROTOCOL_HOLES, StreamElement},
     },
     status::ResyncProgress,
 };
@@ -18,9 +19,9 @@ use super::{BlockSource, SourceJob};
 use crate::block::{
     BlockBuffer, DiskExtent, DiskImage, TRANSFER_BYTES_MAX,
     buffer::is_zero,
-    frame::{BlockStep, PIECE_BYTES, pieces_of},
+    frame::{BlockStep, PIECE_BYTES, numbers_in, pieces_of},
     request::{REGION_BYTES, mark_of},
-    work::{DiskWork, failure_in_words},
+    work::{DiskWork, failure_in_words, surveyed},
 };
 
 /// Fewer than there are threads for the disk, so that the application has some too.
@@ -52,18 +53,34 @@ pub(super) struct RegionCopies {
     round: u64,
     /// Disk and region that are listed next.
     listed: (u8, u64),
+    /// The survey that begins there, until it has a buffer.
+    survey_due: Option<DiskWork>,
+    /// What it has found here, until the target has answered.
+    surveyed: Option<Vec<u64>>,
+    /// Regions that the listing has left out.
+    holes: u64,
 }
 
 impl RegionCopies {
     pub(super) fn new() -> Self {
         let buffers = (0..READS_MAX).map(|_| BlockBuffer::new(TRANSFER_BYTES_MAX)).collect();
-        Self { copies: Vec::new(), written: BTreeMap::new(), buffers, round: 0, listed: ALL_LISTED }
+        Self {
+            copies: Vec::new(),
+            written: BTreeMap::new(),
+            buffers,
+            round: 0,
+            listed: ALL_LISTED,
+            survey_due: None,
+            surveyed: None,
+            holes: 0,
+        }
     }
 
     pub(super) fn forget(&mut self) {
         self.copies.clear();
         self.written.clear();
         self.listed = ALL_LISTED;
+        (self.survey_due, self.surveyed, self.holes) = (None, None, 0);
         self.round += 1;
     }
 
@@ -128,10 +145,11 @@ impl BlockSource {
                 bytes_copied,
             }));
         }
-        let RegionCopies { copies, buffers, round, .. } = &mut self.copies;
+        let RegionCopies { copies, buffers, round, survey_due, .. } = &mut self.copies;
         while self.machine.has_room()
             && !buffers.is_empty()
-            && let Some(work) = copies.iter_mut().find_map(CopiedRegion::next_read)
+            && let Some(work) =
+                survey_due.take().or_else(|| copies.iter_mut().find_map(CopiedRegion::next_read))
         {
             let buffer = buffers.pop().expect("there is one");
             self.queue.push(Some(SourceJob::Copy { round: *round }), work, buffer);
@@ -145,29 +163,38 @@ impl BlockSource {
         buffer: BlockBuffer,
         result: io::Result<()>,
     ) {
-        let (DiskWork::Read(extent) | DiskWork::Digest(extent)) = *work else {
+        let (DiskWork::Read(extent)
+        | DiskWork::Digest(extent)
+        | DiskWork::Survey { region: extent, .. }) = *work
+        else {
             unreachable!("a copy only reads");
         };
         let image = self.queue.disks().image(extent.disk);
         let step = match work {
             DiskWork::Digest(_) => BlockStep::Compare(image.shape()),
+            DiskWork::Survey { .. } => BlockStep::Survey(image.shape()),
             _ if is_zero(&buffer[..extent.len as usize]) => BlockStep::Zero,
             _ => BlockStep::Write,
         };
         match result.map_err(|error| failure_in_words(image, &error)) {
             _ if round != self.copies.round => {}
-            Ok(()) => self.ship_step(step, extent, &buffer[..step.data_bytes(extent)]),
+            Ok(()) if matches!(step, BlockStep::Survey(_)) => {
+                self.copies.surveyed = numbers_in(surveyed(&buffer));
+                self.ship_step(MarkId::EVERYTHING, step, extent, &[]);
+            }
+            Ok(()) => {
+                let copy = self.copies.find(extent.mark()).expect("a copy outlives its reads");
+                copy.reads -= 1;
+                copy.bytes_copied += if step == BlockStep::Write { extent.len.into() } else { 0 };
+                self.ship_step(extent.mark(), step, extent, &buffer[..step.data_bytes(extent)]);
+            }
             Err(error) => self.input(SourceInput::Resync(ResyncInput::Failed { error })),
         }
         self.copies.buffers.push(buffer);
     }
 
-    fn ship_step(&mut self, step: BlockStep, extent: DiskExtent, data: &[u8]) {
-        let (item, bytes) = (extent.mark(), data.len() as u32);
-        let copy = self.copies.find(item).expect("a copy outlives its reads");
-        copy.reads -= 1;
-        copy.bytes_copied += if step == BlockStep::Write { bytes.into() } else { 0 };
-        self.tell(SourceInput::Resync(ResyncInput::Step { item, bytes }));
+    fn ship_step(&mut self, item: MarkId, step: BlockStep, extent: DiskExtent, data: &[u8]) {
+        self.tell(SourceInput::Resync(ResyncInput::Step { item, bytes: data.len() as u32 }));
         if let Some(SourceAction::ShipItem { seq, .. }) = self.out.as_slice().first() {
             let element = StreamElement::Item { item: Default::default(), body: Vec::new() };
             self.kept.push(*seq, element, [&step.encode(extent), data]);
@@ -175,20 +202,51 @@ impl BlockSource {
         self.run();
     }
 
-    /// Adds what a full copy has not listed yet, of which the machine does not know.
+    /// Adds what the machine does not know of: the holes that a full resync has skipped, and what
+    /// it has not listed yet.
     pub(super) fn whole_progress(&self, counted: ResyncProgress) -> ResyncProgress {
-        let (disk, region) = self.copies.listed;
+        let ((disk, region), holes) = (self.copies.listed, self.copies.holes * REGION_BYTES);
         let sizes = self.queue.disks().images().iter().skip(disk.into()).map(DiskImage::size);
-        let bytes_total = counted.bytes_total + sizes.sum::<u64>() - region * REGION_BYTES;
-        ResyncProgress { bytes_total, ..counted }
+        let bytes_total = counted.bytes_total + holes + sizes.sum::<u64>() - region * REGION_BYTES;
+        ResyncProgress { bytes_total, bytes_done: counted.bytes_done + holes, ..counted }
     }
 
     pub(super) fn list_regions(&mut self, restart: bool) {
-        let disks = self.queue.disks();
-        let (disk, first) = if restart { (0, 0) } else { self.copies.listed };
-        let end = disks.regions(disk).min(first + ENUMERATE_MAX as u64);
+        if restart {
+            self.copies.listed = (0, 0);
+        }
+        let ((disk, first), disks) = (self.copies.listed, self.queue.disks());
+        if self.machine.protocol() < STREAM_PROTOCOL_HOLES {
+            return self.list((first..disks.regions(disk)).take(ENUMERATE_MAX).collect());
+        }
+        let region = disks.extent_of(mark_of(disk, first));
+        self.copies.survey_due = Some(DiskWork::Survey { region, shape: None });
+    }
+
+    /// Takes the regions in which the target has data. `None`: it was not asked for these.
+    ///
+    /// A hole that the application has filled since the survey is dirty for the next pass.
+    pub(super) fn survey_answered(&mut self, mut regions: Vec<u64>) -> Option<()> {
+        regions.extend(self.copies.surveyed.take()?);
+        regions.sort_unstable();
+        regions.dedup();
+        // Beyond this number, one of the two lists may be incomplete.
+        regions.truncate(ENUMERATE_MAX);
+        let (disk, first) = self.copies.listed;
+        let asked = first..self.queue.disks().regions(disk);
+        regions.iter().all(|region| asked.contains(region)).then(|| {
+            self.list(regions);
+            self.run();
+        })
+    }
+
+    /// Gives the machine the next regions to compare. Fewer than it takes are the last of the disk.
+    fn list(&mut self, regions: Vec<u64>) {
+        let ((disk, first), disks) = (self.copies.listed, self.queue.disks());
+        let end = regions.get(ENUMERATE_MAX - 1).map_or(disks.regions(disk), |last| last + 1);
+        self.copies.holes += end - first - regions.len() as u64;
         self.copies.listed = if end == disks.regions(disk) { (disk + 1, 0) } else { (disk, end) };
-        let items = (first..end).map(|region| mark_of(disk, region)).collect();
+        let items = regions.into_iter().map(|region| mark_of(disk, region)).collect();
         let last = usize::from(self.copies.listed.0) >= disks.images().len();
         self.tell(SourceInput::Resync(ResyncInput::Items { items, last }));
     }

@@ -11,7 +11,7 @@ use havre_core::{
 
 use super::BlockSource;
 use crate::block::{
-    frame::{key_of, number_in},
+    frame::{key_of, number_in, numbers_in},
     request::{mark_of, place_of},
 };
 
@@ -44,6 +44,10 @@ impl BlockSource {
                     PeerInput::Marks { marks: marks.collect::<Option<_>>().ok_or(MALFORMED)?, last }
                 }
                 ToSource::Ack { received, durable } => PeerInput::Ack { received, durable },
+                ToSource::Answer { item, body } if item == key_of(MarkId::EVERYTHING) => {
+                    self.survey_answered(numbers_in(&body).ok_or(MALFORMED)?).ok_or(MALFORMED)?;
+                    continue;
+                }
                 ToSource::Answer { item, body } => {
                     let (item, pieces) =
                         number_in(&item.0).zip(number_in(&body)).ok_or(MALFORMED)?;

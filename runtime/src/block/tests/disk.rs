@@ -27,6 +27,8 @@ pub(super) struct DiskState {
     pub(super) is_off: bool,
     pub(super) is_full: bool,
     writes: u64,
+    /// How often it was asked for a hole.
+    pub(super) probes: u64,
 }
 
 #[derive(Clone)]
@@ -127,6 +129,7 @@ impl ImageFile for MemoryImage {
     }
 
     fn is_hole(&self, offset: u64, len: u64) -> bool {
+        self.state().probes += 1;
         self.state().blocks.range(offset..offset + len).next().is_none()
     }
 
