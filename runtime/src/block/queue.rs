@@ -58,6 +58,8 @@ pub(super) struct DiskQueue<P> {
     edition_at: Instant,
     /// Since the last edition.
     is_changed: bool,
+    /// The last period ended without a new edition, so a backup of any age may pass for current.
+    is_paused: bool,
 }
 
 impl<P: Send + 'static> DiskQueue<P> {
@@ -72,6 +74,7 @@ impl<P: Send + 'static> DiskQueue<P> {
             pace: SyncPace::default(),
             edition_at: Instant::ZERO,
             is_changed: false,
+            is_paused: true,
         };
         for _ in 0..WORKERS {
             let (shared, scratch) =
@@ -87,6 +90,9 @@ impl<P: Send + 'static> DiskQueue<P> {
     }
 
     pub(super) fn push(&mut self, purpose: Option<P>, work: DiskWork, buffer: BlockBuffer) {
+        if matches!(work.changes(), ChangedPart::Blocks(_)) && std::mem::take(&mut self.is_paused) {
+            self.push(None, DiskWork::RenewLabelsFirst, BlockBuffer::default());
+        }
         self.waiting.push_back(ImageJob { purpose, work, buffer, result: Ok(()) });
     }
 
@@ -104,6 +110,7 @@ impl<P: Send + 'static> DiskQueue<P> {
             self.edition_at = now + EDITION_PERIOD;
             if !self.running.contains(&ChangedPart::Labels) {
                 let is_changed = std::mem::take(&mut self.is_changed);
+                self.is_paused = !is_changed;
                 let work = if is_changed { DiskWork::RenewLabels } else { DiskWork::CheckLabels };
                 self.push(None, work, BlockBuffer::default());
             }

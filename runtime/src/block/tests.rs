@@ -212,6 +212,20 @@ fn an_image_from_a_backup_is_not_served_and_is_compared_whole() {
 }
 
 #[test]
+fn a_backup_of_an_idle_disk_is_recognised_after_one_write_and_a_power_cut() {
+    let [mut source, mut target] = pair(Durable);
+    target.catch_up(1);
+    let backups = [&source, &target].map(|node| node.disks()[0].state().clone());
+    source.initiator(0).write_through(0, &blocks_of(1, 1)).expect("a write");
+    for (node, backup) in [&mut source, &mut target].into_iter().zip(backups) {
+        node.reboot(&mut Rng::new(1));
+        *node.disks()[0].state() = backup;
+        let said = node.try_order(VolumeRequest::Prepare);
+        assert!(said.is_err_and(|text| text.contains("from a backup")));
+    }
+}
+
+#[test]
 fn the_loser_of_a_split_brain_keeps_its_image() {
     let [mut source, mut target] = pair(Received);
     target.catch_up(1);

@@ -42,6 +42,8 @@ pub(super) enum DiskWork {
     MarkFirst(Vec<MarkId>),
     Unmark(Vec<MarkId>),
     RenewLabels,
+    /// The same, and later writes wait for it.
+    RenewLabelsFirst,
     CheckLabels,
 }
 
@@ -54,6 +56,8 @@ pub(super) enum ChangedPart {
     /// Marks that later changes of blocks wait for.
     MarksBeforeBlocks,
     Labels,
+    /// Labels that later changes of blocks wait for.
+    LabelsBeforeBlocks,
 }
 
 impl ChangedPart {
@@ -61,7 +65,9 @@ impl ChangedPart {
     pub(super) fn meets(self, other: Self) -> bool {
         match (self, other) {
             (Self::MarksBeforeBlocks, Self::Blocks(_) | Self::Marks)
-            | (Self::Marks, Self::MarksBeforeBlocks) => true,
+            | (Self::Marks, Self::MarksBeforeBlocks)
+            | (Self::LabelsBeforeBlocks, Self::Blocks(_) | Self::Labels)
+            | (Self::Labels, Self::LabelsBeforeBlocks) => true,
             (Self::Blocks(one), Self::Blocks(other)) => one.overlaps(other),
             _ => self == other && self != Self::Nothing,
         }
@@ -75,6 +81,7 @@ impl DiskWork {
             Self::Mark(_) | Self::Unmark(_) => ChangedPart::Marks,
             Self::MarkFirst(_) => ChangedPart::MarksBeforeBlocks,
             Self::RenewLabels | Self::CheckLabels => ChangedPart::Labels,
+            Self::RenewLabelsFirst => ChangedPart::LabelsBeforeBlocks,
             _ => ChangedPart::Nothing,
         }
     }
@@ -122,7 +129,7 @@ impl DiskWork {
             Self::Mark(ref marks) | Self::MarkFirst(ref marks) => disks.mark(marks),
             Self::Unmark(ref marks) => disks.unmark(marks),
             Self::CheckLabels => disks.check_in_place(),
-            Self::RenewLabels => disks.renew_labels(ImageUse::InUse),
+            Self::RenewLabels | Self::RenewLabelsFirst => disks.renew_labels(ImageUse::InUse),
         }
     }
 }
