@@ -12,6 +12,7 @@ use havre_core::config::{
     self,
     cluster::ClusterConfig,
     error::{Diagnostic, Severity},
+    module::{ModuleConfig, ReplicatedKind},
     text::TEXT_BYTES_MAX,
 };
 
@@ -109,7 +110,10 @@ fn dry_run(dir: &Path, name: &str, json: bool, run_scripts: bool) -> Result<Exit
         print(&format!("{refusal}\n"))?;
         return Ok(ExitCode::from(FAILURE));
     }
-    let mut text: String = module.notices.iter().map(|found| format!("{found}\n")).collect();
+    let syncfs =
+        syncfs_is_no_barrier(&module.dir.join(CONFIGURATION), &module.config, HostSystem::OWN);
+    let notices = module.notices.iter().chain(&syncfs);
+    let mut text: String = notices.map(|found| format!("{found}\n")).collect();
     text += &outlook.changes.iter().map(|change| format!("{change}\n")).collect::<String>();
     text += match (outlook.active, outlook.changes.is_empty(), outlook.needs_stop) {
         (false, ..) => "the module is not configured on this node yet\n",
@@ -236,7 +240,11 @@ pub(super) fn check_module(
     let environment = environment(dir, &module_of(file));
     let parse = || config::module::parse(file, text, cluster, &environment);
     match release::parsed((file, text), parse) {
-        Ok(parsed) => around.check((file, text), &parsed.value, parsed.notices),
+        Ok(parsed) => {
+            let mut found = around.check((file, text), &parsed.value, parsed.notices);
+            found.extend(syncfs_is_no_barrier(file, &parsed.value, around.system));
+            found
+        }
         Err(errors) => around.relevant(errors.0),
     }
 }
@@ -254,6 +262,27 @@ fn two_primaries(file: &Path, cluster: &ClusterConfig) -> Option<Diagnostic> {
         remedy: "add <witness addr=\"...\"/>, a third machine".to_owned(),
     };
     cluster.witness.is_none().then_some(told)
+}
+
+/// A notice for directories on Linux, whose kernel does not pass these calls on to the mount.
+/// Source: docs/internals/kernels.md#sync-and-syncfs
+fn syncfs_is_no_barrier(
+    file: &Path,
+    config: &ModuleConfig,
+    system: HostSystem,
+) -> Option<Diagnostic> {
+    let is_mounted = config.rfs.as_ref()?.disk.kind == ReplicatedKind::Directory;
+    (is_mounted && system == HostSystem::Linux).then(|| Diagnostic {
+        file: file.to_owned(),
+        line: 1,
+        column: 1,
+        severity: Severity::Notice,
+        message: "`sync`, `sync -f` and syncfs(2) do not make the data in a replicated directory \
+                  safe"
+            .to_owned(),
+        remedy: "let the application and its scripts call fsync(2) or `sync FILE`, as databases do"
+            .to_owned(),
+    })
 }
 
 /// The name of the module that a `NAME/conf/userconfig.xml` belongs to.
@@ -289,6 +318,25 @@ mod tests {
         assert!(!is_cluster("<!-- <cluster> --><safe>"));
         assert!(!is_cluster("no element"));
         assert!(!is_cluster("<!-- never ends"));
+    }
+
+    #[test]
+    fn a_replicated_directory_on_linux_gets_a_notice_about_syncfs() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let files = [dir.path().join("userconfig.xml")];
+        for (system, kind, path, is_told) in [
+            (HostSystem::Linux, "", "/a", true),
+            (HostSystem::Linux, "type='block'", "/a", false),
+            (HostSystem::Windows, "", "c:/a", false),
+        ] {
+            let heart = "<heart><heartbeat name='default'/></heart>";
+            let rfs = format!("<rfs {kind}><replicated dir='{path}'/></rfs>");
+            let text = format!("<safe><service mode='mirror'>{heart}{rfs}</service></safe>");
+            fs::write(&files[0], text).expect("writes");
+            let found = check(dir.path(), &files, system).expect("reads");
+            assert!(found.iter().all(|one| one.severity != Severity::Error), "{found:?}");
+            assert_eq!(found.iter().any(|one| one.message.contains("syncfs")), is_told);
+        }
     }
 
     #[test]
