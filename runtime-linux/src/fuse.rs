@@ -30,6 +30,7 @@ mod arena;
 mod attributes;
 mod beneath;
 mod buffers;
+mod change_times;
 mod descriptors;
 mod device;
 pub mod intercept;

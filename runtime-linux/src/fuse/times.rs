@@ -1,10 +1,13 @@
 //! With the write-back cache the kernel reports modification times late: notes them, and sets them
 //! on the files beneath.
 
+use std::path::Path;
+
 use super::{
     FuseSession, ServedFiles,
     abi::{IN_HEADER_BYTES, RequestHeader, RequestReader, fattr, op},
     attributes,
+    change_times::ChangeTimeTable,
     intercept::Interceptor,
     notices::Notice,
     prepare,
@@ -14,6 +17,18 @@ use super::{
 const GROWN_BYTES_MIN: u32 = 16 << 10;
 
 impl FuseSession {
+    /// Keeps the change times that the kernel gives to files in the table at `path`, so that they
+    /// outlive the mount.
+    pub fn keep_change_times(&mut self, path: &Path) {
+        if !self.files.options.caches_writes() {
+            return;
+        }
+        match ChangeTimeTable::open(path, self.files.options.root) {
+            Ok(table) => self.files.tree.keep_change_times(table),
+            Err(error) => tracing::warn!(%error, "change times will move at the next start"),
+        }
+    }
+
     /// Submits the modification times that were only noted, and passes on to the keeper what has
     /// gathered. Call it about once a second, and before a clean end.
     pub fn settle(&mut self, interceptor: &mut impl Interceptor) {

@@ -32,6 +32,7 @@ use self::times::FileTimes;
 use super::{
     abi::ROOT,
     arena::{ArenaSlot, InodeTable},
+    change_times::ChangeTimeTable,
     descriptors::{
         DescriptorFate, DescriptorQueue, QueuePlace, open_entry, stat_entry, stat_handle,
     },
@@ -116,6 +117,7 @@ pub(super) struct InodeTree {
     /// Nodes with a noted modification time.
     noted: Vec<u64>,
     kernel_keeps_times: bool,
+    change_times: Option<ChangeTimeTable>,
     /// Nodes kept though the kernel has forgotten them, the oldest first.
     idle: VecDeque<u64>,
     gone: Vec<DroppedInode>,
@@ -152,6 +154,7 @@ impl InodeTree {
             descriptors: DescriptorQueue::new(descriptors_max),
             noted: Vec::new(),
             kernel_keeps_times: false,
+            change_times: None,
             idle: VecDeque::new(),
             gone: Vec::new(),
             pinned: 0,

@@ -22,6 +22,16 @@ pub(super) fn open(
     directory: &Path,
     options: MountOptions,
 ) -> Result<FuseSession, String> {
+    let mut session = mount_or_resume(settings, directory, options)?;
+    session.keep_change_times(&settings.state_dir.join(format!("{}.ctimes", settings.module)));
+    Ok(session)
+}
+
+fn mount_or_resume(
+    settings: &VolumeSettings,
+    directory: &Path,
+    options: MountOptions,
+) -> Result<FuseSession, String> {
     let explain = |error: Errno| format!("{}: {error}", directory.display());
     let options = MountOptions { owner: owner(settings.holder.as_deref()), ..options };
     let holder = connect(settings);

@@ -13,6 +13,7 @@ mod random;
 mod returning;
 mod source;
 mod strangers;
+mod times;
 mod unseen;
 
 use std::{

@@ -3,13 +3,13 @@
 //! The kernel reports a file's times some time after it has handed the bytes over, and writing
 //! those has moved the times of the file beneath. Until the reported times are set there, and
 //! afterwards for as long as the node is known, replies carry the kernel's times: no application
-//! sees a time change that did not happen.
+//! sees a time change that did not happen. A [`ChangeTimeTable`] keeps the change time longer.
 
 use havre_core::replication::record::FileTime;
 use rustix::fs::Statx;
 
 use super::{FileInode, InodeTree, REGULAR};
-use crate::fuse::action::NotedTime;
+use crate::fuse::{action::NotedTime, change_times::ChangeTimeTable};
 
 /// Nanoseconds since 1970 in one word, because each node has three.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +74,10 @@ impl InodeTree {
     /// Notes that the kernel keeps the times of regular files itself.
     pub(in crate::fuse) const fn trust_kernel_with_times(&mut self) {
         self.kernel_keeps_times = true;
+    }
+
+    pub(in crate::fuse) fn keep_change_times(&mut self, table: ChangeTimeTable) {
+        self.change_times = Some(table);
     }
 
     fn timed(&mut self, number: u64) -> Option<&mut FileInode> {
@@ -159,6 +163,12 @@ impl InodeTree {
             node.times.changed = CompactTime::of(time);
         }
         node.times.beneath = CompactTime::new(about.stx_ctime.tv_sec, about.stx_ctime.tv_nsec);
+        let FileTimes { changed, beneath, .. } = node.times;
+        if let Some(table) = &self.change_times
+            && changed != CompactTime::UNKNOWN
+        {
+            table.remember(about.stx_ino, beneath.0, changed.0);
+        }
     }
 
     /// The attributes of a node as the kernel is told them.
@@ -179,7 +189,9 @@ impl InodeTree {
             // The kernel is told these now, and keeps them itself from here on.
             None => {
                 times.modified = CompactTime::new(about.stx_mtime.tv_sec, about.stx_mtime.tv_nsec);
-                times.changed = beneath;
+                let table = self.change_times.as_ref();
+                let told = table.and_then(|table| table.recall(about.stx_ino, beneath.0));
+                times.changed = told.map_or(beneath, CompactTime);
                 times.beneath = beneath;
             }
         }

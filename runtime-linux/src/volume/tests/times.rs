@@ -1,0 +1,66 @@
+//! Backup programs take a file whose change time has moved for a changed one.
+
+use std::{
+    fs::{self, File, Permissions},
+    os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _},
+    path::Path,
+    time::{Duration, SystemTime},
+};
+
+use havre_core::{
+    config::module::{BarrierAcknowledgement, WriteMode},
+    effect::VolumeRequest,
+};
+use havre_harness::need;
+use rustix::fs::{FallocateFlags, XattrFlags};
+
+use super::Pair;
+
+type Change = fn(&Path, &File) -> std::io::Result<()>;
+
+const CHANGES: [(&str, Change); 10] = [
+    ("create", |_, _| Ok(())),
+    ("write", |_, file| file.write_all_at(b"new", 0)),
+    ("fsync", |_, file| file.write_all_at(b"new", 0).and_then(|()| file.sync_all())),
+    ("truncate", |_, file| file.set_len(9)),
+    ("fallocate", |_, file| Ok(rustix::fs::fallocate(file, FallocateFlags::empty(), 0, 9)?)),
+    ("chmod", |_, file| file.set_permissions(Permissions::from_mode(0o600))),
+    ("utimes", |_, file| file.set_modified(SystemTime::UNIX_EPOCH)),
+    ("xattr", |_, file| Ok(rustix::fs::fsetxattr(file, "user.a", b"b", XattrFlags::empty())?)),
+    ("link", |path, _| fs::hard_link(path, path.with_extension("too"))),
+    ("rename", |path, _| {
+        fs::rename(path, path.with_extension("away"))?;
+        fs::rename(path.with_extension("away"), path)
+    }),
+];
+
+#[test]
+fn a_restart_moves_the_change_time_only_of_a_file_that_was_changed_meanwhile() {
+    need::root();
+    for mode in [WriteMode::Back, WriteMode::Through] {
+        let mut pair = Pair::running(BarrierAcknowledgement::Received, mode);
+        let directory = pair.source.dir.clone();
+        let change_times = || {
+            CHANGES.map(|(name, _)| {
+                let about = fs::metadata(directory.join(name)).expect("it is there");
+                (name, about.ctime(), about.ctime_nsec())
+            })
+        };
+        for (name, change) in CHANGES {
+            let path = directory.join(name);
+            change(&path, &File::create(&path).expect("create")).expect(name);
+        }
+        let before = change_times();
+        // Longer than a tick of the clock that stamps files.
+        std::thread::sleep(Duration::from_millis(20));
+        for _ in 0..2 {
+            pair.source.ask_ok(VolumeRequest::Close { clean: true });
+            pair.serve();
+            assert_eq!(change_times(), before, "{mode:?}");
+        }
+        pair.source.ask_ok(VolumeRequest::Close { clean: true });
+        fs::write(directory.join(CHANGES[1].0), "NEW").expect("a write beneath the mount");
+        pair.serve();
+        assert!(change_times()[1] > before[1]);
+    }
+}
