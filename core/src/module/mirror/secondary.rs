@@ -38,14 +38,19 @@ impl Mirror {
         self.outdated = false;
         self.search.refused = None;
         self.transition(now, MirrorMode::Joining, StateReason::OtherIsPrimary, out);
-        let all = self.must_compare_all();
-        self.edition.compares_all = all;
-        let blank = self.runner.keeper.durable().lineage.copy == CopyState::Blank;
-        let full = blank || self.full_resync || all;
+        let full = self.needs_full_resync();
+        self.edition.compares_all = full;
         self.notify(EventKind::ResyncStarted { target: true, full }, out);
         let source = self.settings.peer;
-        let sequence = procedure::follow(self.settings.shape, source, generation, keep_aside, all);
+        let sequence = procedure::follow(self.settings.shape, source, generation, keep_aside, full);
         self.begin(now, sequence, out);
+    }
+
+    /// The data path then marks everything before it connects. The heartbeat tells the primary too,
+    /// but the stream may overtake it and be let in on the last admission.
+    fn needs_full_resync(&self) -> bool {
+        let has_no_history = self.runner.keeper.durable().lineage.current.is_none();
+        self.full_resync || has_no_history || self.must_compare_all()
     }
 
     pub(super) fn joined(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
@@ -79,7 +84,7 @@ impl Mirror {
         };
         self.outdated = false;
         self.transition(now, MirrorMode::Joining, StateReason::ResynchronisingAgain, out);
-        let full = self.must_compare_all();
+        let full = self.needs_full_resync();
         self.edition.compares_all = full;
         if self.trouble.is_none() {
             self.notify(EventKind::ResyncStarted { target: true, full }, out);
