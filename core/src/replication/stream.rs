@@ -41,6 +41,8 @@ pub const STREAM_PROTOCOL_SIZES: u16 = 3;
 pub const STREAM_PROTOCOL_MARKED: u16 = 3;
 /// First version that has the resync steps `Remove`, `Names`, `Link` and `CompareLinked`.
 pub const STREAM_PROTOCOL_LINKS: u16 = 4;
+/// First version in which the target of a block volume says which of its regions hold data.
+pub const STREAM_PROTOCOL_HOLES: u16 = 4;
 /// Oldest version that it speaks.
 pub const STREAM_PROTOCOL_OLDEST: u16 = 1;
 /// Longest header of a frame.

@@ -17,6 +17,7 @@ mod resync;
 mod returning;
 mod source;
 mod strangers;
+mod times;
 mod unseen;
 
 use std::{

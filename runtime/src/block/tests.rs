@@ -1,6 +1,7 @@
 //! Two block volumes in one process, with real sockets and threads, on disks in memory.
 
 mod disk;
+mod holes;
 mod node;
 
 use std::{
@@ -211,6 +212,20 @@ fn an_image_from_a_backup_is_not_served_and_is_compared_whole() {
 }
 
 #[test]
+fn a_backup_of_an_idle_disk_is_recognised_after_one_write_and_a_power_cut() {
+    let [mut source, mut target] = pair(Durable);
+    target.catch_up(1);
+    let backups = [&source, &target].map(|node| node.disks()[0].state().clone());
+    source.initiator(0).write_through(0, &blocks_of(1, 1)).expect("a write");
+    for (node, backup) in [&mut source, &mut target].into_iter().zip(backups) {
+        node.reboot(&mut Rng::new(1));
+        *node.disks()[0].state() = backup;
+        let said = node.try_order(VolumeRequest::Prepare);
+        assert!(said.is_err_and(|text| text.contains("from a backup")));
+    }
+}
+
+#[test]
 fn the_loser_of_a_split_brain_keeps_its_image() {
     let [mut source, mut target] = pair(Received);
     target.catch_up(1);
@@ -337,19 +352,4 @@ fn a_disk_that_was_left_out_is_neither_trusted_nor_overwritten() {
     assert!(node.try_order(VolumeRequest::Prepare).is_err_and(|text| text.contains("left out")));
     node.follow(3, None);
     node.hear("diverged");
-}
-
-#[test]
-fn a_first_copy_knows_its_whole_size_from_the_start() {
-    let [source, mut target] = pair(Received);
-    source.close();
-    let image = DiskImage::open(disk::open, &source.settings.images[1]);
-    image.and_then(|image| image.enlarge(1 << 40)).expect("it grows");
-    source.serve(1);
-    target.follow(1, None);
-    let progress = std::iter::repeat_with(|| target.hear("Progress")).find_map(|news| match news {
-        VolumeNews::Progress(progress) if progress.bytes_done > 1 << 28 => Some(progress),
-        _ => None,
-    });
-    assert!(progress.is_some_and(|told| told.bytes_total.abs_diff(1 << 40) < 1 << 30));
 }
