@@ -249,8 +249,13 @@ impl ResyncSource {
                 talk.tell(&ResyncStep::Remove { at: place.clone() }, Vec::new())
             }
             Some((directory, _)) => {
-                let is_listed = self.listed.get(&directory).is_some_and(|upto| *upto >= self.changed);
-                if is_listed { Ok(()) } else { self.directory(&directory, CopyDepth::Shallow, talk) }
+                let is_listed =
+                    self.listed.get(&directory).is_some_and(|upto| *upto >= self.changed);
+                if is_listed {
+                    Ok(())
+                } else {
+                    self.directory(&directory, CopyDepth::Shallow, talk)
+                }
             }
         }
     }
