@@ -67,7 +67,7 @@ pub trait IntentLog: Debug + Send {
 /// Why a secondary has set a mark itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OwnMark {
-    /// The resync copies more than the primary's marks promise. It lasts until the resync has ended.
+    /// The resync copies more than the primary's marks promise. It lasts until the resync ends.
     Resync,
     /// A directory has stayed because it holds excluded files. It lasts until the next resync.
     Leftover,

@@ -31,7 +31,7 @@ struct KnownFile {
 }
 
 #[derive(Debug)]
-pub(super) struct Application {
+pub(super) struct SimulatedApplication {
     fs: SimulatedFileSystem,
     places: ReplicatedDirectories,
     /// By time of birth, which is the file's id too.
@@ -69,7 +69,7 @@ impl PreparedCall {
     }
 }
 
-impl ApplicationFiles for Application {
+impl ApplicationFiles for SimulatedApplication {
     fn location(&self, id: FileId) -> Option<Location> {
         self.place_besides(id, None)
     }
@@ -79,7 +79,7 @@ impl ApplicationFiles for Application {
     }
 }
 
-impl Application {
+impl SimulatedApplication {
     pub(super) fn new(fs: SimulatedFileSystem, places: ReplicatedDirectories, count: u8) -> Self {
         let (files, ids) = (BTreeMap::new(), BTreeMap::new());
         Self { fs, places, files, ids, last_id: 0, open: None, count }

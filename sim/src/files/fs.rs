@@ -1,7 +1,7 @@
 //! A file system in memory, with inodes, hard links, attributes and holes.
 //!
-//! It reuses inode numbers at once, as ext4 does. A power cut keeps a prefix of the changes to names
-//! and attributes since the last sync; the unsynced data of each file are lost, kept or torn.
+//! It reuses inode numbers at once, as ext4 does. A power cut keeps a prefix of the changes to
+//! names and attributes since the last sync; the unsynced data of each file are lost, kept or torn.
 
 use std::{
     any::Any,
@@ -106,7 +106,7 @@ impl SimulatedFileSystem {
         survivor
     }
 
-    /// Lets `changes` more changes succeed, and refuses the next one, as a full or failing disk does.
+    /// Lets `changes` more changes succeed, and refuses the next, as a full or failing disk does.
     pub fn fail_after(&self, changes: u32, error: ErrorKind) {
         self.state().failure = Some((changes, error));
     }

@@ -1,7 +1,7 @@
 //! Plays a script on two nodes, and judges the copies.
 //!
-//! A resync blocks while it waits for answers, so the script goes on from within its link: after the
-//! number of steps that `resync N` names.
+//! A resync blocks while it waits for answers, so the script goes on from within its link: after
+//! the number of steps that `resync N` names.
 
 use std::{collections::VecDeque, fmt, io::ErrorKind, sync::LazyLock};
 
@@ -19,7 +19,7 @@ use havre_replication::files::resync::{CopyStop, StepLink};
 
 use self::{node::FileNode, primary::Primary, secondary::Secondary};
 use super::{
-    application::Application,
+    application::SimulatedApplication,
     script::{FileScript, FileStep, PairEvent, START},
     tree::ComparedTree,
 };
@@ -92,7 +92,7 @@ struct FilePair {
 /// Both nodes with the tree of [`START`].
 static BEGINNING: LazyLock<[FileNode; 2]> = LazyLock::new(|| {
     let first = FileNode::new(1_000);
-    let mut application = Application::new(first.fs.clone(), first.places(), 200);
+    let mut application = SimulatedApplication::new(first.fs.clone(), first.places(), 200);
     for step in START.parse::<FileScript>().expect("it is a script").0 {
         let call = application.prepare(&step).expect("each step is possible");
         application.apply(&call).expect("each step is possible");

@@ -78,8 +78,8 @@ impl<'a> FileSearch<'a> {
     }
 
     /// Tries every sequence of up to `depth` possible calls, with the secondary in sync, away or
-    /// resynchronising, and that resync interrupted at every step. Of `parts` searches side by side,
-    /// this one is number `part`.
+    /// resynchronising, and that resync interrupted at every step. Of `parts` searches side by
+    /// side, this one is number `part`.
     pub fn enumerate(&mut self, depth: usize, (part, parts): (usize, usize)) {
         let calls = calls(&FEW_PATHS);
         for first in calls.iter().skip(part).step_by(parts) {

@@ -32,7 +32,8 @@ impl VolumeThread {
             && let Some(DataPathRole::Idle { table: Some(table) }) = &mut self.role
             // One that is there is older: its search was broken off, and is still needed.
             && table.known().is_none()
-            && let Err(error) = table.set_known(Some(KnownCopyState::of(&self.settings, until).encode()))
+            && let known = KnownCopyState::of(&self.settings, until).encode()
+            && let Err(error) = table.set_known(Some(known))
         {
             tracing::warn!(%error, "later changes by others will not be noticed");
         }

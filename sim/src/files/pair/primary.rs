@@ -35,7 +35,7 @@ use havre_replication::files::{
 
 use super::node::{FileNode, GEOMETRY};
 use crate::files::{
-    application::{Application, PreparedCall},
+    application::{PreparedCall, SimulatedApplication},
     script::{FileStep, PairAction, PathAction},
 };
 
@@ -67,7 +67,7 @@ pub(super) struct Primary {
     machine: ReplicationSource,
     out: Out<SourceAction>,
     now: Instant,
-    application: Application,
+    application: SimulatedApplication,
     places: ReplicatedDirectories,
     dirty: DirtySet,
     selection: DirtySelection,
@@ -96,7 +96,11 @@ impl Primary {
             machine: ReplicationSource::new(CONFIG, GENERATION, intent, Rng::new(round)),
             out: Out::new(),
             now: Instant::from_millis(1),
-            application: Application::new(node.fs.clone(), places.clone(), (round * 37) as u8),
+            application: SimulatedApplication::new(
+                node.fs.clone(),
+                places.clone(),
+                (round * 37) as u8,
+            ),
             node,
             places,
             dirty,
