@@ -71,7 +71,8 @@ pub enum OpenFor {
     /// Reading, without a change of the access time.
     Reading,
     Writing,
-    /// Only its status and further hard links; it may be of any kind.
+    /// Only reading its status, link target and extended attributes, and further hard links; it may
+    /// be of any kind.
     Status,
 }
 

@@ -25,7 +25,7 @@ fn perform(places: &mut ReplicatedDirectories, numbers: [u64; 4]) -> io::Result<
     let (dir, name) = places.parent(&from)?;
     let file = || dir.open(name, OpenFor::Writing);
     let (offset, byte) = (value % 9_000, value as u8);
-    match kind % 17 {
+    match kind % 18 {
         0 => dir.create(name, 0o600).map(drop),
         1 | 2 => dir.make(name, NewEntry::Directory),
         3 => dir.make(name, NewEntry::Symlink(b"nowhere")),
@@ -44,6 +44,12 @@ fn perform(places: &mut ReplicatedDirectories, numbers: [u64; 4]) -> io::Result<
         13 => dir.set_mode(name, u16::from(byte)),
         14 if dir.status(name)?.kind != InodeKind::Symlink => {
             dir.set_xattr(name, b"user.a", &[byte])
+        }
+        16 => {
+            let entry = dir.open(name, OpenFor::Status)?;
+            let mut read = entry.read_link(ITSELF).unwrap_or_default();
+            read.extend(entry.xattrs(ITSELF)?.into_iter().flat_map(|(_, value)| value));
+            return Ok(read);
         }
         15 => {
             let unnamed = dir.create_unnamed()?;

@@ -40,7 +40,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 29] = [
     (Mutant::ClearMarksEarly, 1_002),
     (Mutant::AckBeforeReceipt, 1_008),
     (Mutant::EnlistBeforeFinalPass, 1_000),
-    (Mutant::CompleteBarrierWhileOrphaned, 1_240),
+    (Mutant::CompleteBarrierWhileOrphaned, 1_518),
     (Mutant::FenceIgnored, 1_052),
     (Mutant::CaughtUpTooEarly, 1_002),
     (Mutant::PromoteWithoutDrain, 1_234),

@@ -172,7 +172,16 @@ impl FileHandle for LinuxHandle {
     fn xattrs(&self, name: &[u8]) -> io::Result<Xattrs> {
         if name == ITSELF {
             let get = |key: &[u8], value: &mut [u8]| rustix::fs::fgetxattr(&self.0, key, value);
-            return status::xattrs(|list| rustix::fs::flistxattr(&self.0, list), get);
+            return match status::xattrs(|list| rustix::fs::flistxattr(&self.0, list), get) {
+                // It was opened for its status only. The path leads to a symbolic link itself.
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::BADF) => {
+                    let path = magic_path(self.0.as_fd(), ITSELF);
+                    let get =
+                        |key: &[u8], value: &mut [u8]| rustix::fs::getxattr(&path, key, value);
+                    status::xattrs(|list| rustix::fs::listxattr(&path, list), get)
+                }
+                read => read,
+            };
         }
         let path = magic_path(self.0.as_fd(), name);
         let get = |key: &[u8], value: &mut [u8]| rustix::fs::lgetxattr(&path, key, value);

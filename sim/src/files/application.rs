@@ -219,10 +219,11 @@ impl SimulatedApplication {
             (PathAction::Chown, _) => {
                 Change::SetOwner { target, uid: Some(self.count.into()), gid: None }
             }
-            (PathAction::Acl, InodeKind::File | InodeKind::Directory) => {
+            (PathAction::Acl, _) => {
                 let (name, value) = match kind {
                     InodeKind::File => (ACCESS_ACL, vec![self.count, 0o260, 1]),
-                    _ => (DEFAULT_ACL, vec![self.count]),
+                    InodeKind::Directory => (DEFAULT_ACL, vec![self.count]),
+                    _ => (&b"trusted.x"[..], vec![self.count]),
                 };
                 Change::SetXattr { target, name: name.to_vec(), value }
             }

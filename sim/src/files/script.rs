@@ -21,7 +21,8 @@ pub enum PathAction {
     Write(u64),
     Truncate(u64),
     Chown,
-    /// Sets an access control list; on a directory, the one that new entries inherit.
+    /// Sets an access control list; on a directory, the one that new entries inherit. A symbolic
+    /// link gets another extended attribute.
     Acl,
     /// Keeps the file open, for the path [`OPEN`].
     Open,

@@ -22,7 +22,7 @@ use crate::{
             scan::{encode_xattrs, entry_at},
         },
     },
-    fs::{EntryOf, ITSELF, InodeStatus, found},
+    fs::{EntryOf, ITSELF, InodeStatus, OpenFor, found},
 };
 
 /// Files that are open, and about which questions are open, at once.
@@ -110,7 +110,9 @@ impl ResyncSource {
         let described = match &file {
             Some(file) => Some(describe((file.handle(), ITSELF), small)?),
             None => found(
-                self.places.parent(place).and_then(|(dir, name)| describe((&*dir, name), None)),
+                // The name may pass to another entry between two calls, so they use one handle.
+                (self.places.parent(place).and_then(|(dir, name)| dir.open(name, OpenFor::Status)))
+                    .and_then(|entry| describe((&*entry, ITSELF), None)),
             )?
             .filter(|(entry, ..)| {
                 !matches!(entry.kind, EntryKind::File { .. } | EntryKind::Directory)

@@ -106,6 +106,8 @@ impl ResyncTarget {
             _ => self.establish(places, dirty, (at, key), entry)?,
         };
         self.links.joined(key, at);
+        // Of anything but a regular file, this step has brought all that there is.
+        want = want.filter(|_| matches!(entry.kind, EntryKind::File { .. }));
         let (dir, name) = places.parent(at)?;
         if let (None, EntryKind::File { size, digest: Some(digest), .. }) = (want, &entry.kind) {
             let is_equal = !self.rewriting
