@@ -135,6 +135,8 @@ pub struct SimDisk {
     records: Records,
     /// Content of the blocks when they were last backed up.
     backup: Vec<Block>,
+    /// The state directory has hung since then, so no record may be newer than that backup.
+    is_backup_unnoticeable: bool,
     /// The whole disk when a snapshot was last taken.
     snapshot: Option<Box<Self>>,
     /// Operations that are ready, and wait until the disk hangs no more.
@@ -167,6 +169,7 @@ impl SimDisk {
             busy_until: Area::default(),
             records: Records::default(),
             backup: Vec::new(),
+            is_backup_unnoticeable: false,
             snapshot: None,
             hung: Vec::new(),
             submitted: 0,
@@ -199,6 +202,7 @@ impl SimDisk {
     /// that hung, and those that a disk which crawled would have kept for minutes.
     pub fn set_faults(&mut self, faults: DiskFaults) -> Vec<DiskTicket> {
         let before = std::mem::replace(&mut self.faults, faults);
+        self.is_backup_unnoticeable |= faults.state_hangs();
         if before.slowdown < CRAWL {
             return std::mem::take(&mut self.hung);
         }
@@ -300,10 +304,15 @@ impl SimDisk {
     /// Keeps an image of the data, as a snapshot of a running machine does.
     pub fn back_up(&mut self) {
         self.backup = self.durable.first().to_vec();
+        self.is_backup_unnoticeable = self.faults.state_hangs();
     }
 
-    /// Replaces the data by that image, or by nothing; the records and the mark log stay.
+    /// Replaces the data by that image, or by nothing; the records and the mark log stay. A backup
+    /// that no record can reveal is not put back, because nothing is promised for it.
     pub fn put_back(&mut self, from_backup: bool) {
+        if from_backup && self.is_backup_unnoticeable {
+            return;
+        }
         let data = if from_backup { self.backup.clone() } else { Vec::new() };
         self.durable.replace_first(data.clone());
         self.cached.replace_first(data);

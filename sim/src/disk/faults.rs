@@ -154,6 +154,10 @@ impl DiskFaults {
         self.hangs || self.write_error_ppm == ALL || self.flush_error_ppm == ALL
     }
 
+    pub(super) const fn state_hangs(&self) -> bool {
+        self.hangs && !matches!(self.area, DiskArea::Data)
+    }
+
     /// The faults that strike this operation.
     pub(super) fn of(&self, op: &DiskOp) -> Self {
         if self.area.has(op) { *self } else { Self::default() }
