@@ -1,6 +1,6 @@
 //! What the guard ([`havre_runtime::guard`]) ends on Linux: addresses, mounts, processes, services.
 
-mod services;
+pub(crate) mod services;
 
 use std::{
     ffi::OsString,

@@ -212,6 +212,11 @@ impl ScriptRunner for ModuleScripts {
         self.kills.fetch_add(1, Ordering::Relaxed);
         self.tracker.kill()
     }
+
+    fn kill_services(&self) {
+        let services = havre_runtime::guard::started_services(&self.place.variables);
+        crate::guard::services::kill(&services);
+    }
 }
 
 /// Kills every process that the scripts of a module started and that still runs, also those of an

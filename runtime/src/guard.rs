@@ -35,7 +35,7 @@ use havre_core::{ids::ModuleId, time::Instant};
 pub use self::{
     file::{Deadlines, PublishedDeadlines},
     process::{GuardedModule, run},
-    services::services_of,
+    services::{services_of, started_services},
 };
 use self::{
     file::{GuardFile, in_memory, left_by_earlier_run},

@@ -15,7 +15,7 @@ use havre_core::effect::{ScriptCall, ScriptEnd};
 pub use self::lines::{ScriptLineSink, ScriptLines, decode_output_with, output_text};
 use crate::modules::{InstalledModule, PRIVATE_VARIABLES, places};
 
-/// The scripts of one module. Both calls block.
+/// The scripts of one module. All calls block.
 pub trait ScriptRunner: Send + Sync + 'static {
     /// Runs a script to its end, or kills it with its children at its limit.
     fn run(&self, call: &ScriptCall) -> ScriptEnd;
@@ -23,6 +23,10 @@ pub trait ScriptRunner: Send + Sync + 'static {
     /// Kills every process that the module's scripts started and that still runs; says how many.
     /// Returns when they have ended, or fails after ten seconds.
     fn kill(&self) -> io::Result<u32>;
+
+    /// Kills the services that the scripts have started through the service manager, which `kill`
+    /// does not reach. Without this, they run until the forced stop script has ended them.
+    fn kill_services(&self) {}
 }
 
 /// Where a module's scripts are, and what is in their environment.

@@ -14,6 +14,7 @@ use std::{
 
 use anyhow::{Context, anyhow};
 use havre_core::{
+    config::module::ServiceMode,
     effect::{
         AddressRequest, Outcome, Record, SavedState, ScriptCall, ScriptEnd, StorageProbe,
         VolumeRequest,
@@ -52,6 +53,7 @@ struct ModuleResources<S: ServerSystem, V> {
     scripts: RefCell<Option<Arc<S::Scripts>>>,
     addresses: Arc<S::Addresses>,
     volume: Option<V>,
+    mode: ServiceMode,
 }
 
 /// A real server under one agent.
@@ -104,7 +106,12 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
         let allowed = AddressPermission::new(move || written.allows(id, S::CLOCK));
         let addresses = Arc::new(self.system.addresses(VipSettings::of(&module.config), allowed));
         self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
-        let leaves = Rc::new(ModuleResources { scripts, addresses, volume });
+        let leaves = Rc::new(ModuleResources {
+            scripts,
+            addresses,
+            volume,
+            mode: module.config.service.mode,
+        });
         self.modules.borrow_mut().insert(module.id, leaves);
         Ok(())
     }
@@ -212,13 +219,17 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
     }
 
     async fn kill_scripts(&self, module: ModuleId) -> Outcome {
-        match self.scripts(module) {
-            Some(scripts) => {
-                let killed = on_a_thread(move || scripts.kill()).await;
-                outcome(killed.map(drop).map_err(|error| error.to_string()))
-            }
-            None => Outcome::Done,
+        let Some(scripts) = self.scripts(module) else { return Outcome::Done };
+        // The peer starts its services next. Those of a module that does not serve are not Havre's.
+        let is_primary = self.guard.borrow().told().contains_key(&module)
+            && self.leaves(module).is_some_and(|leaves| leaves.mode != ServiceMode::Farm);
+        let starter = Arc::clone(&scripts);
+        let services = is_primary.then(|| spawn_blocking(move || starter.kill_services()));
+        let killed = on_a_thread(move || scripts.kill()).await;
+        if let Some(services) = services {
+            let _ = services.await;
         }
+        outcome(killed.map(drop).map_err(|error| error.to_string()))
     }
 
     async fn address(&self, module: ModuleId, request: AddressRequest) -> Outcome {

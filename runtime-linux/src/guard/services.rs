@@ -15,7 +15,7 @@ const ORDER_LIMIT: Duration = Duration::from_secs(2);
 const GROUPS: &str = "/sys/fs/cgroup";
 
 /// Kills services. This takes seconds if the service manager is slow.
-pub(super) fn kill(services: &[String]) {
+pub(crate) fn kill(services: &[String]) {
     if services.is_empty() || !Path::new(SYSTEMD).exists() {
         return;
     }

@@ -10,13 +10,21 @@ pub fn services_of(config: &ModuleConfig) -> Vec<String> {
     let watched = config.checks.errd.iter().flat_map(|errd| &errd.procs);
     let watched = watched.filter(|watched| watched.service).map(|watched| watched.name.as_str());
     let variables = config.user.iter().flat_map(|user| &user.variables);
-    let named = variables.filter(|(name, _)| name == SERVICES);
-    let named = named.flat_map(|(_, value)| value.split(',')).map(str::trim);
     let mut services: Vec<String> =
-        watched.chain(named).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        watched.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    services.extend(started_services(variables));
     services.sort_unstable();
     services.dedup();
     services
+}
+
+/// The services that a module's scripts start, as its variable `SERVICES` names them.
+pub fn started_services<'a>(
+    variables: impl IntoIterator<Item = &'a (String, String)>,
+) -> Vec<String> {
+    let named = variables.into_iter().filter(|(name, _)| name == SERVICES);
+    let named = named.flat_map(|(_, value)| value.split(',')).map(str::trim);
+    named.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
