@@ -56,6 +56,8 @@ pub enum FileFault {
     /// A resync of exactly the durable dirty sets would leave this difference.
     NotDirty(String),
     NeverInSync(String),
+    /// A resync was given up on healthy disks. Under steady changes it might never end.
+    ResyncFailed(String),
 }
 
 impl fmt::Display for FileFault {
@@ -64,6 +66,7 @@ impl fmt::Display for FileFault {
             Self::DifferentInSync(what) => write!(f, "the pair is in sync, but {what}"),
             Self::NotDirty(what) => write!(f, "after a restart the pair is in sync, but {what}"),
             Self::NeverInSync(why) => write!(f, "the pair never gets in sync: {why}"),
+            Self::ResyncFailed(why) => write!(f, "a resync fails without a disk error: {why}"),
         }
     }
 }
@@ -86,6 +89,7 @@ struct FilePair {
     options: FileRunOptions,
     rng: Rng,
     tally: FileRunTally,
+    had_disk_error: bool,
     fault: Option<FileFault>,
 }
 
@@ -128,6 +132,7 @@ impl FilePair {
             options,
             rng: Rng::new(options.seed),
             tally: FileRunTally::default(),
+            had_disk_error: false,
             fault: None,
         }
     }
@@ -203,6 +208,7 @@ impl FilePair {
                 }
             }
             PairEvent::DiskError => {
+                self.had_disk_error = true;
                 let changes = (self.rng.next_u64() % 8) as u32;
                 self.secondary.node.fs.fail_after(changes, ErrorKind::StorageFull);
             }
@@ -243,11 +249,20 @@ impl FilePair {
                 .hint(&batch.hints, &mut link)
                 .and_then(|()| source.copy(&batch.orders, &mut link));
             if self.primary.round() == round {
+                if let Err(error) = &copied {
+                    self.resync_failed(error.to_string());
+                }
                 self.primary.batch_ended(source, &batch.items, copied);
             }
             self.exchange();
         }
         self.judge_copies();
+    }
+
+    fn resync_failed(&mut self, why: String) {
+        if !self.had_disk_error {
+            self.fault.get_or_insert(FileFault::ResyncFailed(why));
+        }
     }
 
     fn finish(&mut self) {
@@ -300,6 +315,9 @@ impl StepLink for ScriptedLink<'_> {
         let pair = &mut *self.pair;
         pair.primary.ship_step(self.item, step, payload);
         pair.exchange();
+        if pair.primary.round() != self.round && !pair.is_in_sync() {
+            pair.resync_failed(pair.primary.last_loss().to_owned());
+        }
         self.answers.extend(pair.primary.take_answer());
         pair.tally.steps += 1;
         if pair.tally.steps > STEPS_MAX {

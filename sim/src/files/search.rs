@@ -5,7 +5,8 @@ use havre_core::rng::Rng;
 use super::{
     FileFault, FileRunOptions, run,
     script::{
-        EVENTS, FileScript, FileStep, OPEN, PAIR_ACTIONS, PATH_ACTIONS, PairEvent, PathAction,
+        EVENTS, FileScript, FileStep, OPEN, PAIR_ACTIONS, PATH_ACTIONS, PairAction, PairEvent,
+        PathAction,
     },
 };
 
@@ -129,11 +130,34 @@ impl<'a> FileSearch<'a> {
     }
 }
 
+/// Linked files and directories trade places while a resync runs.
+fn churn(below: &mut dyn FnMut(usize) -> usize) -> FileScript {
+    const PATHS: [&str; 12] =
+        ["a", "b", "c", "d", "d/a", "d/b", "d/c", "c/a", "c/b", "a/a", "b/a", "d/c/a"];
+    let start = "mkdir c; mkdir d/c; link a c/a; link d/a d/c/a; symlink c/b; acl c/b; \
+        link c/b d/c/b; checkpoint; away";
+    let mut script: FileScript = start.parse().expect("it is a script");
+    script.0.extend((0..30).map(|_| {
+        let (path, other) = (PATHS[below(PATHS.len())].into(), PATHS[below(PATHS.len())].into());
+        match below(10) {
+            0 | 1 => FileStep::Resync(1 + below(6) as u32),
+            2 => FileStep::On(PATH_ACTIONS[below(PATH_ACTIONS.len())].1, path),
+            3 => FileStep::On(PathAction::Write(below(16) as u64), path),
+            4 => FileStep::Between(PAIR_ACTIONS[below(PAIR_ACTIONS.len())].1, path, other),
+            _ => FileStep::Between(PairAction::Exchange, path, other),
+        }
+    }));
+    script
+}
+
 /// A script of many calls and faults. Each seed uses only some paths and kinds of call, so that the
 /// calls meet each other.
 pub fn drawn(seed: u64) -> FileScript {
     let mut rng = Rng::new(seed);
     let mut below = |count: usize| (rng.next_u64() % count as u64) as usize;
+    if seed.is_multiple_of(4) {
+        return churn(&mut below);
+    }
     let mut paths: Vec<&str> = MANY_PATHS.into_iter().filter(|_| below(5) < 2).collect();
     paths.extend([MANY_PATHS[below(4)], MANY_PATHS[below(6)]]);
     let moves = 1 + below(4);

@@ -116,7 +116,7 @@ impl Secondary {
                 let step = ResyncStep::decode(body).expect("a step");
                 let answer =
                     self.resync.step(self.applier.places(), &mut self.dirty, &step, payload);
-                let answer = answer.map_err(|error| format!("{step:?}: {error}"))?;
+                let answer = answer.map_err(|error| format!("{error}, at {step:?}"))?;
                 Ok(answer
                     .map(|answer| ToSource::Answer { item: item.clone(), body: answer.encode() }))
             }

@@ -97,6 +97,11 @@ impl ResyncTarget {
         if found(places.parent(at))?.is_none() {
             return Ok(StepAnswer::Absent);
         }
+        // A directory goes before the group's file is chosen, because it may hold that file.
+        if places.status(at)?.is_some_and(|there| there.kind == InodeKind::Directory) {
+            self.widen(dirty, [MarkedItem::File { file: at.clone() }])?;
+            self.make_room(places, at)?;
+        }
         self.links.add(identity, at);
         let key = (at.root, identity);
         let mut want = match self.links.anchor(places, key)? {
