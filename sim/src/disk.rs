@@ -137,6 +137,8 @@ pub struct SimDisk {
     backup: Vec<Block>,
     /// The state directory has hung since then, so no record may be newer than that backup.
     is_backup_unnoticeable: bool,
+    backed_up_at: SimTime,
+    data_written_at: SimTime,
     /// The whole disk when a snapshot was last taken.
     snapshot: Option<Box<Self>>,
     /// Operations that are ready, and wait until the disk hangs no more.
@@ -170,6 +172,8 @@ impl SimDisk {
             records: Records::default(),
             backup: Vec::new(),
             is_backup_unnoticeable: false,
+            backed_up_at: SimTime::default(),
+            data_written_at: SimTime::default(),
             snapshot: None,
             hung: Vec::new(),
             submitted: 0,
@@ -186,6 +190,9 @@ impl SimDisk {
             let busy = self.busy_until.at(*block);
             ready = ready.max(*busy);
             *busy = ready;
+        }
+        if matches!(op, DiskOp::Write(block, _) if block < crate::volume::MARK_LOG) {
+            self.data_written_at = now;
         }
         let outcome = self.faults.of(&op).draw(self.chance, number, &op, &mut self.hits);
         let (covers, is_slow) = (self.completed_writes, self.faults.of(&op).slowdown > 1);
@@ -302,7 +309,8 @@ impl SimDisk {
     }
 
     /// Keeps an image of the data, as a snapshot of a running machine does.
-    pub fn back_up(&mut self) {
+    pub fn back_up(&mut self, now: SimTime) {
+        self.backed_up_at = now;
         self.backup = self.durable.first().to_vec();
         self.is_backup_unnoticeable = self.faults.state_hangs();
     }
@@ -310,7 +318,10 @@ impl SimDisk {
     /// Replaces the data by that image, or by nothing; the records and the mark log stay. A backup
     /// that no record can reveal is not put back, because nothing is promised for it.
     pub fn put_back(&mut self, from_backup: bool) {
-        if from_backup && self.is_backup_unnoticeable {
+        // The label is the last block, and is renewed at least every 5 s while data change.
+        let is_of_last_seconds = self.backup.last() == self.durable.first().last()
+            && self.data_written_at <= self.backed_up_at.plus_micros(5_000_000);
+        if from_backup && (self.is_backup_unnoticeable || is_of_last_seconds) {
             return;
         }
         let data = if from_backup { self.backup.clone() } else { Vec::new() };

@@ -316,7 +316,7 @@ impl DirectEngine<'_> {
                 DiskStep::Replace if !self.machines[host.index()].powered => {
                     self.machines[host.index()].disk.replace();
                 }
-                DiskStep::BackUp => self.machines[host.index()].disk.back_up(),
+                DiskStep::BackUp => self.machines[host.index()].disk.back_up(self.now),
                 DiskStep::Empty | DiskStep::PutBack if !self.machines[host.index()].powered => {
                     let from_backup = *fault == DiskStep::PutBack;
                     self.machines[host.index()].disk.put_back(from_backup);

@@ -12,6 +12,8 @@ pub(super) struct LoopsBounded {
     first: [SimTime; 2],
     /// What followed the last repair first: a write of the count, or a power cut.
     sequel: [Option<RepairSequel>; 2],
+    /// When the disk last refused the count.
+    refused: [Option<SimTime>; 2],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,6 +33,8 @@ impl Invariant for LoopsBounded {
             Fact::Ordered(host, _) | Fact::ChecksNotRecorded(host) => {
                 if let Some(repairs) = self.repairs.get_mut(host.index()) {
                     *repairs = 0;
+                    let is_refused = matches!(fact, Fact::ChecksNotRecorded(_));
+                    self.refused[host.index()] = is_refused.then_some(cx.now);
                 }
                 return;
             }
@@ -64,7 +68,8 @@ impl Invariant for LoopsBounded {
                     self.repairs[index] = 0;
                     self.first[index] = cx.now;
                 }
-                self.repairs[index] += 1;
+                // A repair that has waited for the refused write is not in the count.
+                self.repairs[index] += u32::from(self.refused[index] != Some(cx.now));
                 let (repairs, max) = (self.repairs[index], guard.maxloop);
                 if repairs > max && !guard.interval.is_zero() {
                     let text = format!("{host} repaired {repairs} times, maxloop is {max}");
