@@ -187,6 +187,20 @@ impl Store {
         self.dir.join("reserve")
     }
 
+    /// Makes the records durable as they are now. A process that was killed in the middle of a
+    /// write leaves a record that can be read, but that a power cut would take back.
+    ///
+    /// # Errors
+    /// The disk is failing.
+    pub fn settle(&self) -> Result<(), StoreError> {
+        if cfg!(windows) {
+            for path in self.names()?.iter().map(|name| self.path(name)) {
+                twin::flush(&path).map_err(StoreError::io(&path))?;
+            }
+        }
+        sync_dir(&self.dir).map_err(StoreError::io(&self.dir))
+    }
+
     /// Reads a record; `None` if there is none.
     ///
     /// # Errors

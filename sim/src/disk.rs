@@ -136,7 +136,7 @@ pub struct SimDisk {
     /// Content of the blocks when they were last backed up.
     backup: Vec<Block>,
     /// The state directory has hung since then, so no record may be newer than that backup.
-    is_backup_unnoticeable: bool,
+    state_has_hung: bool,
     backed_up_at: SimTime,
     data_written_at: SimTime,
     /// The whole disk when a snapshot was last taken.
@@ -171,7 +171,7 @@ impl SimDisk {
             busy_until: Area::default(),
             records: Records::default(),
             backup: Vec::new(),
-            is_backup_unnoticeable: false,
+            state_has_hung: false,
             backed_up_at: SimTime::default(),
             data_written_at: SimTime::default(),
             snapshot: None,
@@ -209,7 +209,7 @@ impl SimDisk {
     /// that hung, and those that a disk which crawled would have kept for minutes.
     pub fn set_faults(&mut self, faults: DiskFaults) -> Vec<DiskTicket> {
         let before = std::mem::replace(&mut self.faults, faults);
-        self.is_backup_unnoticeable |= faults.state_hangs();
+        self.state_has_hung |= faults.state_hangs();
         if before.slowdown < CRAWL {
             return std::mem::take(&mut self.hung);
         }
@@ -258,6 +258,11 @@ impl SimDisk {
             }
         }
         self.busy_until.clear();
+    }
+
+    /// Makes the records durable as they are, as a daemon or witness does before it reads them.
+    pub fn settle_records(&mut self) {
+        self.records.perform(DiskOp::SyncNames, self.faults.lying_flush);
     }
 
     /// The power fails: every write that is not durable is lost, kept or torn, independently of the
@@ -312,16 +317,18 @@ impl SimDisk {
     pub fn back_up(&mut self, now: SimTime) {
         self.backed_up_at = now;
         self.backup = self.durable.first().to_vec();
-        self.is_backup_unnoticeable = self.faults.state_hangs();
+        self.state_has_hung = self.faults.state_hangs();
     }
 
     /// Replaces the data by that image, or by nothing; the records and the mark log stay. A backup
     /// that no record can reveal is not put back, because nothing is promised for it.
     pub fn put_back(&mut self, from_backup: bool) {
-        // The label is the last block, and is renewed at least every 5 s while data change.
-        let is_of_last_seconds = self.backup.last() == self.durable.first().last()
-            && self.data_written_at <= self.backed_up_at.plus_micros(5_000_000);
-        if from_backup && (self.is_backup_unnoticeable || is_of_last_seconds) {
+        // The label and its note are the last blocks of their ranges. They are renewed at least
+        // every 5 s while data change.
+        let edition = |blocks: &[Block]| blocks.last().map(|block| block.0[0]);
+        let has_noted_label = edition(&self.backup) >= edition(self.durable.second());
+        let is_of_last_seconds = self.data_written_at <= self.backed_up_at.plus_micros(5_000_000);
+        if from_backup && has_noted_label && (self.state_has_hung || is_of_last_seconds) {
             return;
         }
         let data = if from_backup { self.backup.clone() } else { Vec::new() };

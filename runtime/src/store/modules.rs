@@ -158,12 +158,14 @@ impl ModuleRecords {
 }
 
 /// The number of a new run of this member, durable before it is returned: larger than all before,
-/// not below `floor`, and not below the milliseconds since 1970 that the clock shows.
+/// not below `floor`, and not below the milliseconds since 1970 that the clock shows. The records
+/// that the last run left are durable then, too.
 ///
 /// # Errors
 /// The record is damaged or cannot be written.
 pub fn next_run(state_dir: &Path, floor: u64) -> Result<u64, StoreError> {
     let store = Store::open(state_dir.join("records"))?;
+    store.settle()?;
     let last = match store.read("run") {
         Ok(bytes) => bytes.and_then(|b| String::from_utf8(b).ok()).and_then(|t| t.parse().ok()),
         // A damaged counter must not stop the node: the clock keeps the number growing.

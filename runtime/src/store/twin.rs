@@ -40,6 +40,14 @@ fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
+/// Makes both files durable as they are.
+pub(super) fn flush(path: &Path) -> io::Result<()> {
+    for file in [path.to_owned(), of(path)].iter().filter(|file| file.exists()) {
+        when_released(|| File::options().write(true).open(file))?.sync_all()?;
+    }
+    Ok(())
+}
+
 /// The bytes that count; they are damaged only if both files are.
 pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let read = |file: &Path| when_released(|| fs::read(file));

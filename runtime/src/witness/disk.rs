@@ -44,9 +44,10 @@ impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
     /// Opens the records of a state directory.
     ///
     /// # Errors
-    /// The directory cannot be created.
+    /// The directory cannot be created or synced.
     pub fn open(state_dir: &Path, clock: C) -> Result<Self, StoreError> {
         let store = Store::open(state_dir.join("witness").join("records"))?;
+        store.settle()?;
         // Whoever starts the witness reports bundles that cannot be read.
         let served = clusters(state_dir).unwrap_or_default();
         let configs = served.iter().map(|own| (own.cluster(), own.config().clone())).collect();

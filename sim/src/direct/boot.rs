@@ -61,6 +61,7 @@ impl DirectEngine<'_> {
         }
         machine.run += 1;
         machine.strayed = machine.is_stranger;
+        machine.disk.settle_records();
         machine.inbox.clear();
         let local = machine.clock.local(now);
         let run = u64::from(machine.run);

@@ -46,6 +46,10 @@ impl<T: Copy + Default> Area<T> {
         &self.areas[0]
     }
 
+    pub(super) fn second(&self) -> &[T] {
+        &self.areas[1]
+    }
+
     pub(super) fn replace_first(&mut self, values: Vec<T>) {
         self.areas[0] = values;
     }
