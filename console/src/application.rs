@@ -21,6 +21,7 @@ use crate::{
     page::{self, Screen, answer::not_found},
     quarantine,
     routes::RouteTable,
+    verification,
     visit::{AccountRole, Visit},
 };
 
@@ -40,6 +41,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
             h1 { (name) }
             (card::addresses(l, module))
             a href={ "/history?module=" (name) } { (page::words::history(l)) }
+            (verification::link(&visit, &picture, module))
             a href={ "/modules/" (name) "/settings" } { (page::words::settings(l)) }
         }
         section #state .card data-region {
@@ -50,6 +52,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
             div.head {
                 h2 { (words::actions(l)) }
                 (quarantine::link(&visit, &picture, module))
+                (verification::review(&visit, module))
                 (overview::choice(&visit, module))
             }
             (actions(&visit, &ActionOffer::all(&visit, &picture, module)))

@@ -36,6 +36,7 @@ mod service;
 mod settings;
 mod setup;
 mod shared;
+mod verification;
 mod visit;
 mod words;
 

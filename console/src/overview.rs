@@ -23,6 +23,7 @@ use crate::{
     picture::{ClusterPicture, ModulePicture, sentences},
     quarantine,
     routes::RouteTable,
+    verification,
     visit::{AccountRole, Visit},
     words::Language,
 };
@@ -149,6 +150,7 @@ fn next_steps(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -
             }
             @if let Some(node) = silent.next() { (link("/servers#back", words::get_back(l, node))) }
             (quarantine::link(visit, picture, module))
+            (verification::review(visit, module))
             (choice(visit, module))
             a.btn href={ "/modules/" (name) } { (words::details(l)) }
             a href={ "/history?module=" (name) } { (words::what_happened(l)) }

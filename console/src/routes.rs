@@ -49,6 +49,7 @@ impl RouteTable {
         crate::settings::routes(&mut table);
         crate::setup::routes(&mut table);
         crate::shared::exchange::routes(&mut table);
+        crate::verification::routes(&mut table);
         openapi::routes(&mut table);
         table
     }

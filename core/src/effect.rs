@@ -493,6 +493,12 @@ pub enum VolumeNews {
     },
     /// Something may go wrong later: what, and what to do.
     Warning(String),
+    /// What the verification of the copies knows; replaces what was said before.
+    Verification {
+        differences: u32,
+        /// A line for the log.
+        note: Option<String>,
+    },
 }
 
 /// Orders about virtual addresses.

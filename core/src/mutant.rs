@@ -140,6 +140,10 @@ mutants! {
     RecentMarksCleared,
     /// A data disk without free space passes for a good one.
     FullDiskNotNoticed,
+    /// A verification believes a mismatch between blocks that were read at different moments.
+    FileVerifyTrustsRacyRead,
+    /// A verification does not compare hard links.
+    FileVerifyIgnoresLinks,
 }
 
 #[cfg(feature = "mutants")]

@@ -20,6 +20,7 @@ pub type Handle = Arc<dyn FileHandle>;
 /// Extended attributes as names and values, sorted by name.
 pub type Xattrs = Vec<(Vec<u8>, Vec<u8>)>;
 
+pub const UNCACHED_ALIGNMENT: usize = 4096;
 /// In place of an entry's name, this stands for the open file or directory itself.
 pub const ITSELF: &[u8] = b"";
 /// The extended attribute that holds an entry's access control list.
@@ -138,6 +139,12 @@ pub trait FileHandle: Any + Debug + Send + Sync {
     fn next_hole(&self, offset: u64) -> io::Result<u64>;
     /// Makes this file or directory durable.
     fn sync(&self) -> io::Result<()>;
+
+    /// As [`read_at`](Self::read_at), but from the disk instead of the page cache if the file
+    /// system allows it. Buffer and offset should be aligned to [`UNCACHED_ALIGNMENT`].
+    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read_at(buffer, offset)
+    }
 
     /// Free space on the file system, if it tells.
     fn free_bytes(&self) -> Option<u64> {

@@ -14,8 +14,10 @@
 //! | [`files::apply`] | performs those changes on the secondary |
 //! | [`files::resync`] | makes the dirty regions equal |
 //! | [`files::quarantine`] | saves what a resync would destroy |
+//! | [`verify`] | compares the copies of directories or disks while the application runs |
 //!
 //! When each of these happens is decided by `havre_core::replication`.
 
 pub mod files;
 pub mod fs;
+pub mod verify;

@@ -7,7 +7,6 @@
 
 mod elsewhere;
 pub mod fs;
-pub mod helper;
 mod label;
 pub mod marklog;
 mod mounting;
@@ -31,6 +30,7 @@ mod unseen;
 pub mod uring;
 mod usable;
 mod users;
+mod verification;
 mod watch;
 mod ways;
 

@@ -38,6 +38,12 @@ impl Waker {
     }
 }
 
+impl std::task::Wake for Waker {
+    fn wake(self: std::sync::Arc<Self>) {
+        Self::wake(&self);
+    }
+}
+
 impl AsFd for Waker {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()

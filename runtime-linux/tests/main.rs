@@ -28,6 +28,7 @@ mod faults_disks;
 mod faults_farm;
 mod faults_pair;
 mod faults_quarantine;
+mod faults_verification;
 mod faults_wire;
 mod filter_kernel;
 mod fs_operations;

@@ -25,6 +25,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod verification;
 mod waker;
 mod work;
 

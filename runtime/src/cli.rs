@@ -29,6 +29,7 @@ mod snapshot;
 mod state;
 mod text;
 mod together;
+mod verify;
 mod volume;
 mod wait;
 mod witness;
@@ -243,6 +244,9 @@ enum CommandArguments {
     /// List or acknowledge the files that a resync has quarantined, or confirm a paused resync.
     #[command(subcommand)]
     Quarantine(quarantine::QuarantineCommand),
+    /// Compare the two copies while the application runs, and repair differences.
+    #[command(after_help = verify::EXAMPLES)]
+    Verify(verify::VerifyArgs),
     /// Show the state of this node's modules.
     #[command(after_help = state::EXAMPLES)]
     State(state::StateArgs),
@@ -483,6 +487,7 @@ fn execute_on<C: Commands>(
             checks::loop_guard(target, args, LoopCommand::CheckLoop)
         }
         CommandArguments::Farm(command) => farm::run(target, command),
+        CommandArguments::Verify(args) => verify::run(target, args),
         CommandArguments::Quarantine(command) => quarantine::run(target, command),
         CommandArguments::State(args) => state::run(target, args),
         CommandArguments::Waitstate(args) => wait::state(target, args),

@@ -33,6 +33,7 @@ pub mod snapshot;
 pub mod storage;
 pub mod store;
 pub mod transport;
+pub mod verification;
 pub mod vip;
 pub mod volume;
 pub mod witness;

@@ -177,7 +177,7 @@ impl QuarantineRecords {
     }
 
     /// Does not touch the disk if there is no such record, which is the case in most takeovers.
-    fn remove(&self, name: &str) -> io::Result<()> {
+    pub fn remove(&self, name: &str) -> io::Result<()> {
         let store = self.store()?;
         if matches!(store.read(name), Ok(None)) {
             return Ok(());

@@ -1,6 +1,7 @@
 //! Parts of a module's data path that are the same on every operating system.
 
 pub mod dialer;
+pub mod helper;
 pub mod idle;
 pub mod link;
 pub mod listener;

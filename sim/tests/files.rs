@@ -36,10 +36,13 @@ fn every_regression_script_passes() {
 }
 
 #[test]
-fn each_planted_bug_is_found_by_a_script() {
+fn each_planted_bug_is_found_by_a_script_or_a_seed() {
     for planted in Mutant::ALL.iter().filter(|mutant| mutant.name().starts_with("File")) {
         mutant::select(Some(*planted));
-        let is_found = scripts().iter().any(|path| run_script(path).expect("a script").is_some());
+        let fails =
+            |seed| run(&drawn(seed), FileRunOptions { seed, ..Default::default() }).is_err();
+        let is_found = scripts().iter().any(|path| run_script(path).expect("a script").is_some())
+            || (1..=500).any(fails);
         mutant::select(None);
         assert!(is_found, "{} is not found", planted.name());
     }

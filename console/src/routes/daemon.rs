@@ -5,11 +5,12 @@ use havre_runtime::{
     admin::{
         ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames, NodeSnapshot,
         RemovedModule, StagedConfiguration,
-        api::{self, checks, quarantine},
+        api::{self, checks, quarantine, verification},
         configuration::StageQuery,
     },
     modules::setup::SetupReport,
     quarantine::QuarantineReport,
+    verification::VerificationReport,
 };
 
 use super::ApiOperation;
@@ -49,6 +50,11 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         post("/api/v1/modules/{name}/quarantine/confirm", "Confirms a paused resync.")
             .query::<quarantine::ConfirmQuery>()
             .answers::<()>(),
+        get("/api/v1/modules/{name}/verification", "The present or last comparison of the copies.")
+            .answers::<VerificationReport>(),
+        post("/api/v1/modules/{name}/verification", "Starts or stops a comparison, or repairs.")
+            .query::<verification::VerificationQuery>()
+            .answers::<()>(),
         post("/api/v1/reload", "Reads the active modules again."),
         get("/api/v1/configurations", "The installed modules.").answers::<Vec<InstalledEntry>>(),
         post("/api/v1/configurations/{name}/stage", "Checks and stores a package.")
@@ -73,6 +79,7 @@ mod tests {
             include_str!("../../../runtime/src/admin/api.rs"),
             include_str!("../../../runtime/src/admin/api/checks.rs"),
             include_str!("../../../runtime/src/admin/api/quarantine.rs"),
+            include_str!("../../../runtime/src/admin/api/verification.rs"),
             include_str!("../../../runtime/src/admin/configuration.rs"),
         ];
         let routes = sources.iter().flat_map(|source| source.split(".route(\"").skip(1));

@@ -173,6 +173,10 @@ pub struct RfsConfig {
     /// No decision depends on it, so it stays out of journals; signatures append it.
     #[serde(skip)]
     pub disk: VirtualDiskConfig,
+    /// Time from the end of one verification of the copies to the next (`verify`). The nodes need
+    /// not agree about it.
+    #[serde(skip)]
+    pub verify_period: Option<Duration>,
 }
 
 impl Default for RfsConfig {
@@ -188,6 +192,7 @@ impl Default for RfsConfig {
             resync_bytes_per_second_max: None,
             directories: Vec::new(),
             disk: VirtualDiskConfig::default(),
+            verify_period: None,
         }
     }
 }

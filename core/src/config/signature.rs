@@ -28,7 +28,9 @@ pub fn signature(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
 
 /// Digest of a whole configuration: equal exactly if every setting is.
 pub fn revision(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
-    digest_with_later_fields(cluster, module)
+    let digest = digest_with_later_fields(cluster, module);
+    let period = module.rfs.as_ref().and_then(|rfs| rfs.verify_period);
+    period.map_or(digest, |period| fnv1a(&encode(&(digest, period))))
 }
 
 fn digest_with_later_fields(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {

@@ -182,6 +182,8 @@ pub struct Mirror {
     application: bool,
     progress: Option<ResyncProgress>,
     kept_aside: Vec<KeptAside>,
+    /// How many differences between the copies a verification has found.
+    differences: u32,
     /// Why replication does not work at present, as it was reported.
     trouble: Option<String>,
     /// Why the primary's data path refused this copy the last time, and how often in a row.
@@ -254,6 +256,7 @@ impl Mirror {
             application: false,
             progress: None,
             kept_aside: Vec::new(),
+            differences: 0,
             trouble: None,
             turned_away: None,
             epoch: None,

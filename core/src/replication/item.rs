@@ -187,6 +187,35 @@ pub enum MissingPart {
     Xattrs,
 }
 
+/// How the two copies differ at a place, as a verification has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DifferenceKind {
+    /// Also the length, the kind of the entry, or the target of a symbolic link.
+    Content,
+    /// Owner, mode, extended attributes or access control lists.
+    Attributes,
+    HardLinks,
+    OnlyOnPrimary,
+    OnlyOnSecondary,
+    UnreadableOnPrimary,
+    UnreadableOnSecondary,
+}
+
+impl std::fmt::Display for DifferenceKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Content => "the content differs",
+            Self::Attributes => "owner, mode or extended attributes differ",
+            Self::HardLinks => "the hard links differ",
+            Self::OnlyOnPrimary => "exists only on the primary",
+            Self::OnlyOnSecondary => "exists only on the secondary",
+            Self::UnreadableOnPrimary => "the primary cannot read it",
+            Self::UnreadableOnSecondary => "the secondary cannot read it",
+        })
+    }
+}
+
 impl MarkedItem {
     /// The encoding, as an [`ItemKey`](super::stream) or a record of the mark log.
     pub fn encode(&self) -> Vec<u8> {

@@ -112,7 +112,8 @@ impl Location {
         Some((Self::new(self.root, parent), name))
     }
 
-    pub(crate) fn check(&self) -> Result<(), RecordError> {
+    /// Fails if the path could lead out of its replicated directory, or is too long.
+    pub fn check(&self) -> Result<(), RecordError> {
         if self.path.is_empty() {
             return Ok(());
         }
@@ -534,7 +535,7 @@ pub(crate) mod bytes {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
         struct Bytes;
-        impl de::Visitor<'_> for Bytes {
+        impl<'de> de::Visitor<'de> for Bytes {
             type Value = Vec<u8>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -547,6 +548,11 @@ pub(crate) mod bytes {
 
             fn visit_byte_buf<E: de::Error>(self, bytes: Vec<u8>) -> Result<Vec<u8>, E> {
                 Ok(bytes)
+            }
+
+            /// JSON has bytes as a list of numbers.
+            fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Vec<u8>, A::Error> {
+                std::iter::from_fn(|| list.next_element().transpose()).collect()
             }
         }
         from.deserialize_byte_buf(Bytes)

@@ -32,7 +32,7 @@ use crate::{
     mutant::{Mutant, active},
     replication::{
         intent::{BatchId, Intent},
-        stream::{StreamElement, ToTarget},
+        stream::{STREAM_PROTOCOL_VERIFY, StreamElement, ToTarget},
         window::ShippingWindow,
     },
     rng::Rng,
@@ -154,6 +154,7 @@ pub struct ReplicationSource {
     /// The version of the stream that was agreed last.
     protocol: u16,
     session: u64,
+    caught_up_at: Seq,
     received_at: Instant,
     durable_at: Instant,
 }
@@ -191,6 +192,7 @@ impl ReplicationSource {
             connected: false,
             protocol: 0,
             session: 0,
+            caught_up_at: Seq(0),
             received_at: Instant::ZERO,
             durable_at: Instant::ZERO,
         }
@@ -214,6 +216,17 @@ impl ReplicationSource {
     /// The version of the stream that was agreed last.
     pub const fn protocol(&self) -> u16 {
         self.protocol
+    }
+
+    /// `None` unless the target holds every change that was applied, or is being sent it.
+    pub fn synchronised(&self) -> Option<SynchronisedStream> {
+        let is_live = self.connected && self.closing.is_none() && !self.parted;
+        let (generation, protocol, since) = (self.generation, self.protocol, self.caught_up_at);
+        (is_live && matches!(self.mode, SourceState::Enlisted)).then_some(SynchronisedStream {
+            generation,
+            protocol,
+            since,
+        })
     }
 
     pub const fn intent(&self) -> &Intent {
@@ -383,6 +396,11 @@ impl Machine for ReplicationSource {
             SourceInput::Synced { ok } => self.synced(now, ok, out),
             SourceInput::Marked { marks, reason } => self.marked(now, &marks, reason, out),
             SourceInput::Barred { reason } => self.barred = reason,
+            SourceInput::Verify(body) => {
+                if self.synchronised().is_some_and(|it| it.protocol >= STREAM_PROTOCOL_VERIFY) {
+                    self.ship_element(StreamElement::Verify(body), now, out);
+                }
+            }
             SourceInput::Part => self.part(now, out),
             SourceInput::Peer(input) => self.peer(now, input, out),
             SourceInput::Resync(input) => self.resync_input(now, input, out),

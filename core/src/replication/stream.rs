@@ -17,6 +17,8 @@
 //!                    <------------------        Element(Change | SyncPoint) ...
 //!                    <------------------        Marked ...: marks that were set or cleared
 //!   Ack              ------------------>
+//!                    <------------------        Element(Verify) ...: describe this
+//!   Verified         ------------------>
 //! ```
 //!
 //! Everything that the target must carry out in order is a [`StreamElement`] with a [`Seq`]; the
@@ -34,7 +36,7 @@ use crate::{
 
 /// Newest version of this stream that this release speaks. From version 2 on paths may be longer:
 /// [`PATH_BYTES_MAX_BEFORE`](super::record::PATH_BYTES_MAX_BEFORE) is the limit of version 1.
-pub const STREAM_PROTOCOL: u16 = 4;
+pub const STREAM_PROTOCOL: u16 = 5;
 /// First version that has [`ToSource::SizesWanted`] and [`ToTarget::Sizes`].
 pub const STREAM_PROTOCOL_SIZES: u16 = 3;
 /// First version that has [`ToTarget::Marked`].
@@ -43,6 +45,8 @@ pub const STREAM_PROTOCOL_MARKED: u16 = 3;
 pub const STREAM_PROTOCOL_LINKS: u16 = 4;
 /// First version in which the target of a block volume says which of its regions hold data.
 pub const STREAM_PROTOCOL_HOLES: u16 = 4;
+/// First version that has [`StreamElement::Verify`] and [`ToSource::Verified`].
+pub const STREAM_PROTOCOL_VERIFY: u16 = 5;
 /// Oldest version that it speaks.
 pub const STREAM_PROTOCOL_OLDEST: u16 = 1;
 /// Longest header of a frame.
@@ -127,6 +131,8 @@ pub enum ToSource {
     },
     /// Asks for [`ToTarget::Sizes`]. The marks follow only if the target agrees to be replaced.
     SizesWanted,
+    /// An answer to a [`StreamElement::Verify`]; the data paths define its bytes.
+    Verified(#[serde(with = "super::record::bytes")] Vec<u8>),
 }
 
 /// From source to target.
@@ -212,6 +218,8 @@ pub enum StreamElement {
         /// Bytes that were copied because they differed.
         bytes_copied: u64,
     },
+    /// A step of the verification of the copies; the data paths define its bytes.
+    Verify(#[serde(with = "super::record::bytes")] Vec<u8>),
 }
 
 impl StreamElement {
@@ -219,7 +227,7 @@ impl StreamElement {
     pub const fn wants_sync(&self) -> bool {
         match self {
             Self::Change { sync, .. } => *sync,
-            Self::Item { .. } => false,
+            Self::Item { .. } | Self::Verify(_) => false,
             Self::SyncPoint | Self::CaughtUp { .. } => true,
         }
     }

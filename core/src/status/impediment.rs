@@ -51,6 +51,8 @@ pub enum Impediment {
     ResyncStalled,
     /// The last time that this secondary became primary, it could not open the replicated data.
     TakeoverFailed { error: String },
+    /// A verification has found that many differences between the copies.
+    CopiesDiffer { count: u32 },
 }
 
 impl Impediment {
@@ -91,6 +93,9 @@ impl fmt::Display for Impediment {
                 write!(f, "the replication network {network} is down: check its cables")
             }
             Self::TakeoverFailed { error } => write!(f, "the last takeover has failed ({error})"),
+            Self::CopiesDiffer { count } => {
+                write!(f, "the copies differ in {count} place(s): see `havre verify --status`")
+            }
             Self::ResyncStalled => f.write_str(
                 "the resync makes no progress: check the replication network (firewall, MTU) and \
                  the disks of both nodes",

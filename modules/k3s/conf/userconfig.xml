@@ -25,7 +25,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs>
+    <rfs verify="30d">
       <replicated dir="%DIRECTORY%/server" mode="read_only"/>
       <replicated dir="%DIRECTORY%/storage" mode="read_only"/>
       <replicated dir="/etc/rancher" mode="read_only"/>

@@ -22,7 +22,7 @@
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
-    <rfs>
+    <rfs verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>

@@ -21,7 +21,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs>
+    <rfs verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>

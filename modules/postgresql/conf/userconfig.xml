@@ -20,7 +20,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs>
+    <rfs verify="30d">
       <replicated dir="%PGDATA%" mode="read_only"/>
     </rfs>
     <errd>

@@ -47,6 +47,8 @@ pub struct FileQuarantine {
     name: Vec<u8>,
     /// The replicated directories to which the quarantine applies.
     roots: BTreeSet<u8>,
+    /// If there are some, it applies to these places and what lies below them only.
+    only: Option<BTreeSet<Location>>,
     replicated: ReplicatedFiles,
     /// Where each file with several hard links was copied to, so that it is copied only once.
     linked: HashMap<FileIdentity, Location>,
@@ -68,7 +70,22 @@ impl FileQuarantine {
     /// `name` is that of the quarantine folder.
     pub fn new(name: &str, roots: BTreeSet<u8>, replicated: ReplicatedFiles) -> Self {
         let (name, linked) = (name.as_bytes().to_vec(), HashMap::new());
-        Self { name, roots, replicated, linked, files: 0, bytes: 0, written_since_check: 0 }
+        Self {
+            name,
+            roots,
+            only: None,
+            replicated,
+            linked,
+            files: 0,
+            bytes: 0,
+            written_since_check: 0,
+        }
+    }
+
+    /// Protects these places only, and never stops a resync because the disk fills up later.
+    pub fn of_places(name: &str, only: BTreeSet<Location>, replicated: ReplicatedFiles) -> Self {
+        let roots = only.iter().map(|place| place.root).collect();
+        Self { only: Some(only), ..Self::new(name, roots, replicated) }
     }
 
     /// How many files this attempt has quarantined.
@@ -104,7 +121,11 @@ impl FileQuarantine {
         places: &mut ReplicatedDirectories,
         place: &Location,
     ) -> io::Result<Option<FileIdentity>> {
-        if !self.roots.contains(&place.root) {
+        let is_listed = |only: &BTreeSet<Location>| {
+            let parent = |place: &Location| Some(place.split()?.0);
+            std::iter::successors(Some(place.clone()), parent).any(|it| only.contains(&it))
+        };
+        if !self.roots.contains(&place.root) || !self.only.as_ref().is_none_or(is_listed) {
             return Ok(None);
         }
         found(places.parent(place).and_then(|(dir, name)| Ok(dir.status(name)?.identity)))
@@ -140,7 +161,7 @@ impl FileQuarantine {
 
     /// Saves an entry that is about to be deleted, with everything below it. The caller deletes
     /// whatever is still there afterwards.
-    pub(super) fn before_removal(
+    pub(crate) fn before_removal(
         &mut self,
         places: &mut ReplicatedDirectories,
         entry: &Location,
@@ -173,7 +194,8 @@ impl FileQuarantine {
     ) -> io::Result<()> {
         // A small file takes a whole block.
         self.written_since_check += bytes.max(4096);
-        if self.written_since_check < ROOM_CHECK_BYTES || !self.roots.contains(&root) {
+        let applies = self.only.is_none() && self.roots.contains(&root);
+        if self.written_since_check < ROOM_CHECK_BYTES || !applies {
             return Ok(());
         }
         self.written_since_check = 0;

@@ -8,7 +8,7 @@
 
 mod content;
 mod link;
-pub(super) mod scan;
+pub(crate) mod scan;
 mod source;
 mod target;
 

@@ -221,11 +221,20 @@ fn differences(pair: &LaboratoryPair, data: &Path) -> Result<Vec<String>> {
         let [one, two] =
             [0, 1].map(|node| CopyListing::beneath(pair.cluster.lab().machine(node), data));
         let found = one?.differences(&two?);
-        if found.is_empty() || begun.elapsed() > EQUAL_LIMIT {
+        if found.is_empty() {
+            return Ok(verified(pair));
+        } else if begun.elapsed() > EQUAL_LIMIT {
             return Ok(found);
         }
         thread::sleep(Duration::from_millis(500));
     }
+}
+
+/// What `havre verify` objects to. Nothing, if a node has a release without that command.
+fn verified(pair: &LaboratoryPair) -> Vec<String> {
+    let has_it = |node| pair.cluster.havre(node, &["verify", "--help"]).is_ok();
+    let said = (has_it(0) && has_it(1)).then(|| pair.cluster.havre(0, &["verify", "-m", MODULE]));
+    Vec::from_iter(said.and_then(Result::err).map(|error| format!("{error:#}")))
 }
 
 /// Puts state and logs of the module beside the traces, where they outlive the disks.

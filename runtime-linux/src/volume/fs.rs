@@ -213,6 +213,10 @@ impl FileHandle for LinuxHandle {
         content::read_at(self.0.as_fd(), buffer, offset)
     }
 
+    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        content::read_uncached(self.0.as_fd(), buffer, offset)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         Ok(write_at(&self.0, bytes, offset).1?)
     }

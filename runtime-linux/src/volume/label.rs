@@ -24,6 +24,7 @@ use havre_core::{
     rng::Rng,
 };
 use havre_replication::files::exclusions::HOUSEKEEPING;
+use havre_runtime::volume::helper::HelperThread;
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -31,7 +32,6 @@ use rustix::{
 
 use super::{
     fs::{DIRECTORY, open_root},
-    helper::HelperThread,
     settings::VolumeSettings,
     unseen::KnownCopyState,
 };

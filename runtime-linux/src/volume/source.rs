@@ -36,12 +36,16 @@ use havre_replication::files::{
     links::LinkIndex,
     selection::{DirtySelection, SelectionContext},
 };
-use havre_runtime::{storage::is_disk_failure, volume::listener::TargetConnection};
+use havre_runtime::{
+    storage::is_disk_failure,
+    verification::SourceVerification,
+    volume::{helper::HelperThread, listener::TargetConnection},
+};
 use rustix::io::Errno;
 
 use super::{
-    helper::HelperThread, mounting, settings::VolumeSettings, strangers::ForeignWriters,
-    trust::SyncTrust, unseen::BackgroundSearch, uring::FlushRing,
+    mounting, settings::VolumeSettings, strangers::ForeignWriters, trust::SyncTrust,
+    unseen::BackgroundSearch, uring::FlushRing, verification,
 };
 use crate::{
     clock,
@@ -49,6 +53,7 @@ use crate::{
     waker::Waker,
 };
 
+mod closing;
 mod copying;
 mod cork;
 mod flushing;
@@ -59,6 +64,7 @@ mod noting;
 mod peer;
 mod shipping;
 mod strangers;
+mod verifying;
 mod yielding;
 
 use copying::ItemCopying;
@@ -111,6 +117,7 @@ pub(super) struct SourceDataPath {
     peer: TargetConnection,
     cork: StreamCork,
     copying: ItemCopying,
+    verification: SourceVerification,
     /// What the loop is to be told.
     pub(super) news: Vec<VolumeNews>,
     pub(super) finished: Vec<(OpId, Outcome)>,
@@ -153,6 +160,9 @@ impl SourceDataPath {
                     looking,
                     admissions: Vec::new(),
                     strangers: ForeignWriters::begin(settings, &places, waker, true),
+                    verification: SourceVerification::new(verification::setup(
+                        settings, &places, waker,
+                    )),
                     places,
                     sessions,
                     directories: rfs.directories.iter().map(|dir| dir.dir.clone()).collect(),
@@ -268,34 +278,6 @@ impl SourceDataPath {
         true
     }
 
-    /// Before the end: has the kernel write its cached changes back, while requests are still
-    /// answered.
-    fn write_back(&mut self) {
-        let kept = self.sessions.iter_mut().map(FuseSession::end_writing);
-        let kept: Vec<_> = self.directories.iter().cloned().zip(kept).collect();
-        self.syncer.run(move |results| {
-            for (directory, kept) in kept {
-                let open = || {
-                    let mount = super::fs::open_root(&directory);
-                    mount.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
-                };
-                if let Err(error) = kept.collect(open) {
-                    tracing::warn!(directory = %directory.display(), %error, "not written back");
-                }
-            }
-            // The loop may have ended.
-            let _ = results.send(SourceReport::WrittenBack);
-        });
-    }
-
-    fn close(&mut self) {
-        if let Some((op, order)) = self.closing.take() {
-            self.settle_times();
-            self.input(SourceInput::Order { op, order });
-            self.run();
-        }
-    }
-
     /// Ends: unmounts, and gives the marks back.
     pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
         self.strangers.end(&mut self.table);
@@ -333,6 +315,7 @@ impl SourceDataPath {
     pub(super) fn deadline(&self) -> Instant {
         let machine = self.machine.deadline().unwrap_or(Instant::FAR_FUTURE);
         let machine = machine.min(self.copying.paused_until.unwrap_or(machine));
+        let machine = machine.min(self.verification.deadline().unwrap_or(machine));
         machine.min(self.settle_at.unwrap_or(machine)).min(self.peer.deadline())
     }
 
@@ -366,7 +349,7 @@ impl SourceDataPath {
         }
         let now = clock::now();
 
-        active |= self.take_copied(now);
+        active |= self.take_copied(now) | self.go_on_verifying(now);
         let late = self.machine.deadline().is_some_and(|deadline| deadline <= now);
         if late {
             self.machine.handle_timeout(now, &mut self.out);

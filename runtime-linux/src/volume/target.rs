@@ -31,9 +31,13 @@ use havre_replication::files::{
     apply::ChangeApplier, directories::ReplicatedDirectories, dirty_set::DirtySet,
     exclusions::ExcludedEntries, resync::ResyncTarget,
 };
-use havre_runtime::volume::{
-    dialer::{ANSWER_LIMIT, FromSource, SourceConnection},
-    pace::SyncPace,
+use havre_runtime::{
+    verification::TargetVerification,
+    volume::{
+        dialer::{ANSWER_LIMIT, FromSource, SourceConnection},
+        helper::HelperThread,
+        pace::SyncPace,
+    },
 };
 use rustix::event::PollFd;
 
@@ -46,13 +50,12 @@ mod strangers;
 use self::{dirty::Dirty, marks::MarksSearch, quarantine::TargetQuarantine};
 use super::{
     fs::{descriptor, root_handle},
-    helper::HelperThread,
     readonly,
     settings::VolumeSettings,
     strangers::ForeignWriters,
     unseen::BackgroundSearch,
     uring::FlushRing,
-    usable,
+    usable, verification,
 };
 use crate::{clock, waker::Waker};
 
@@ -92,6 +95,7 @@ pub(super) struct TargetDataPath {
     pace: SyncPace,
     syncer: HelperThread<bool>,
     marks_search: MarksSearch,
+    verification: TargetVerification,
     pub(super) news: Vec<VolumeNews>,
     pub(super) finished: Vec<(OpId, Outcome)>,
 }
@@ -108,13 +112,15 @@ impl TargetDataPath {
         let parts = Self::prepare(settings, waker).and_then(|(places, ring, syncer)| {
             Ok((TargetQuarantine::begin(settings, &places, waker)?, places, ring, syncer))
         });
-        let (quarantine, places, ring, syncer) = match parts {
+        let (mut quarantine, mut places, ring, syncer) = match parts {
             Ok(parts) => parts,
             Err(error) => {
                 settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
                 return Err((table, error));
             }
         };
+        let repair = verification::prepare_repair(settings, &mut places, &mut table);
+        quarantine.has_news |= repair.is_some();
         // What an earlier role wrote may be in the cache only, and later syncs may cover only files
         // that change from here on.
         let mut applier = ChangeApplier::new(places, open_max());
@@ -136,6 +142,11 @@ impl TargetDataPath {
             table,
             looking,
             strangers: ForeignWriters::begin(settings, applier.places(), waker, false),
+            verification: TargetVerification::new(verification::setup(
+                settings,
+                applier.places(),
+                waker,
+            )),
             applier,
             fixer: ResyncTarget::default(),
             quarantine,
@@ -151,7 +162,7 @@ impl TargetDataPath {
             pace: SyncPace::default(),
             syncer,
             marks_search: MarksSearch::new(waker),
-            news: Vec::new(),
+            news: repair.unwrap_or_default(),
             finished: Vec::new(),
         })
     }
@@ -171,11 +182,11 @@ impl TargetDataPath {
         Ok((ReplicatedDirectories::new(roots), ring, syncer))
     }
 
-    /// Takes an order of the control loop; its end is in `finished`.
     pub(super) fn places(&mut self) -> &ReplicatedDirectories {
         self.applier.places()
     }
 
+    /// Takes an order of the control loop; its end is in `finished`.
     pub(super) fn order(&mut self, op: OpId, order: TargetOrder) {
         self.input(TargetInput::Order { op, order });
         self.run();
@@ -229,6 +240,10 @@ impl TargetDataPath {
             active = true;
             self.synced(ok);
         }
+        while let Some(answer) = self.verification.next_answer() {
+            self.peer.send(&answer);
+        }
+        self.news.extend(self.verification.news.take());
         self.flush();
         if let Err(error) = self.ring.submit() {
             tracing::error!(%error, "the disk ring takes nothing");
@@ -433,6 +448,12 @@ impl TargetDataPath {
                     })?;
                 if let Some(answer) = answer {
                     self.peer.send(&ToSource::Answer { item: item.clone(), body: answer.encode() });
+                }
+                Ok(())
+            }
+            StreamElement::Verify(body) => {
+                if let Some(question) = self.verification.take(body)? {
+                    self.peer.send(&self.verification.answer_now(question));
                 }
                 Ok(())
             }

@@ -76,6 +76,7 @@ impl Node {
             write,
             acl: true,
             disk: Default::default(),
+            verify_period: None,
             port: None,
             lock_timeout: Duration::from_secs(10),
             send_timeout: Duration::from_secs(5),

@@ -14,12 +14,13 @@ use std::{
 
 use havre_core::replication::{intent::MarkId, item::MarkedItem, record::FileTime};
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
+use havre_runtime::volume::helper::HelperThread;
 use rustix::{
     fs::Stat,
     time::{ClockId, clock_gettime},
 };
 
-use super::{helper::HelperThread, settings::VolumeSettings};
+use super::settings::VolumeSettings;
 use crate::waker::Waker;
 
 mod looking;

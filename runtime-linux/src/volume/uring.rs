@@ -13,9 +13,9 @@ use std::{
     sync::{Arc, Once},
 };
 
+use havre_runtime::volume::helper::HelperThread;
 use io_uring::{IoUring, opcode, types};
 
-use super::helper::HelperThread;
 use crate::waker::Waker;
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! | `POST /api/v1/modules/NAME/ORDER?full=&force=&by=` | 202, or 409 with a [`ErrorReply`] |
 //! | `POST /api/v1/modules/NAME/resource`, `switch`, `class`, `loop` | see [`checks`] |
 //! | `/api/v1/modules/NAME/quarantine`, and below it | see [`quarantine`] |
+//! | `/api/v1/modules/NAME/verification` | see [`verification`] |
 //! | `GET /api/v1/modules/NAME/log?count=&all=&events=&after=&before=&search=` | [`LogReply`] |
 //! | `GET /api/v1/modules/NAME/explain?client=&client_port=&to=&protocol=&port=` | `ExplainReply` |
 //! | `GET /api/v1/log?count=&all=` | [`LogReply`] of the node itself |
@@ -23,6 +24,7 @@
 
 pub mod checks;
 pub mod quarantine;
+pub mod verification;
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 
@@ -160,6 +162,7 @@ pub fn node_routes(api: Api) -> Router {
         .route("/api/v1/reload", post(reload))
         .merge(checks::routes())
         .merge(quarantine::routes())
+        .merge(verification::routes())
         .merge(configuration::routes())
         .with_state(Arc::new(api))
         .merge(console)

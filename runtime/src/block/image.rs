@@ -287,6 +287,20 @@ impl DiskImage {
         found
     }
 
+    /// From `offset` up to the result there is only a hole.
+    pub(super) fn next_data(&self, offset: u64) -> u64 {
+        let (mut end, mut step) = (offset, REGION_BYTES);
+        while step >= REGION_BYTES && end < self.size() {
+            let len = step.min(self.size() - end);
+            if self.file.is_hole(HEADER_BYTES + end, len) {
+                (end, step) = (end + len, step * 2);
+            } else {
+                step /= 2;
+            }
+        }
+        if end < self.size() { end } else { u64::MAX }
+    }
+
     fn find_data(&self, Range { start, end }: Range<u64>, found: &mut Vec<u64>) {
         if start >= end || found.len() == ENUMERATE_MAX {
             return;

@@ -1,5 +1,6 @@
 //! Quarantines the image of a virtual disk before a resync overwrites data that Havre did not
-//! replicate. Single blocks are of no use to anybody, so the whole image is renamed.
+//! replicate. Single blocks are of little use, so the whole image is renamed. Only the regions
+//! in which a verification has found a difference are saved singly.
 
 use std::{
     fs, io,
@@ -104,6 +105,18 @@ pub(super) fn end_duty(notes: &Path) {
     if let Err(error) = QuarantineRecords::at(notes).end_duty() {
         tracing::warn!(%error, "the record of a finished quarantine cannot be removed");
     }
+}
+
+/// Keeps the bytes of one region, before a resync overwrites them, as `IMAGE.OFFSET`. An earlier
+/// version in that folder stays.
+pub(super) fn save_region(image: &Path, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    let kept = kept_at(image, name).with_added_extension(offset.to_string());
+    let folder = kept.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    store::create_private_dir(folder)?;
+    if !kept.try_exists()? {
+        store::write_private(&kept, bytes)?;
+    }
+    folder.ancestors().take(3).try_for_each(store::sync_dir)
 }
 
 fn kept_at(image: &Path, name: &str) -> PathBuf {

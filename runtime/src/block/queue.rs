@@ -43,7 +43,7 @@ struct SharedJobs<P> {
     due: Mutex<Option<VecDeque<ImageJob<P>>>>,
     more: Condvar,
     done: Mutex<VecDeque<ImageJob<P>>>,
-    disks: ModuleDisks,
+    disks: Arc<ModuleDisks>,
     waker: Arc<LoopWaker>,
 }
 
@@ -64,6 +64,7 @@ pub(super) struct DiskQueue<P> {
 
 impl<P: Send + 'static> DiskQueue<P> {
     pub(super) fn start(disks: ModuleDisks, waker: &Arc<LoopWaker>) -> io::Result<Self> {
+        let disks = Arc::new(disks);
         let jobs = || VecDeque::with_capacity(JOBS_MAX);
         let (due, done, waker) = (Mutex::new(Some(jobs())), Mutex::new(jobs()), Arc::clone(waker));
         let mut queue = Self {
@@ -85,7 +86,7 @@ impl<P: Send + 'static> DiskQueue<P> {
         Ok(queue)
     }
 
-    pub(super) fn disks(&self) -> &ModuleDisks {
+    pub(super) fn disks(&self) -> &Arc<ModuleDisks> {
         &self.shared.disks
     }
 

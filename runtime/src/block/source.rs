@@ -33,10 +33,16 @@ use super::{
     queue::{DiskQueue, ImageJob},
     request::REGION_BYTES,
     role::RoleReports,
+    verification,
     waker::LoopWaker,
     work::DiskWork,
 };
-use crate::{cluster::random, iscsi::IscsiPortal, volume::listener::TargetConnection};
+use crate::{
+    cluster::random,
+    iscsi::IscsiPortal,
+    verification::{SourceVerification, VerificationStep},
+    volume::listener::TargetConnection,
+};
 
 #[derive(Debug, Clone, Copy)]
 enum SourceJob {
@@ -45,6 +51,7 @@ enum SourceJob {
     Marks(BatchId),
     Sync,
     Copy { round: u64 },
+    Verify { number: u64 },
 }
 
 pub(super) struct BlockSource {
@@ -59,6 +66,7 @@ pub(super) struct BlockSource {
     peer: TargetConnection,
     kept: KeptFrames,
     copies: RegionCopies,
+    verification: SourceVerification,
     queue: DiskQueue<SourceJob>,
     complain_at: Instant,
     /// Reads fail too then: the other node may have newer data.
@@ -95,6 +103,11 @@ impl BlockSource {
             peer: TargetConnection::new(settings.link.clone()),
             kept: KeptFrames::new(),
             copies: RegionCopies::new(),
+            verification: SourceVerification::new(verification::setup(
+                settings,
+                Arc::clone(queue.disks()),
+                waker,
+            )),
             queue,
             complain_at: Instant::ZERO,
             is_fenced: false,
@@ -124,6 +137,7 @@ impl BlockSource {
             self.submit(request);
         }
         self.go_on_copying();
+        active |= self.go_on_verifying();
         // Before a job that the loop does itself: peer and initiator must not wait for that.
         active |= self.flush_peer() | self.portal.send();
         self.queue.dispatch(now);
@@ -141,8 +155,32 @@ impl BlockSource {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        let others = [self.machine.deadline(), self.portal.deadline(), Some(self.queue.deadline())];
+        let others = [
+            self.machine.deadline(),
+            self.portal.deadline(),
+            Some(self.queue.deadline()),
+            self.verification.deadline(),
+        ];
         others.into_iter().flatten().fold(self.peer.deadline(), Instant::min)
+    }
+
+    fn go_on_verifying(&mut self) -> bool {
+        self.verification.turn(self.now, self.machine.synchronised());
+        let mut active = false;
+        while let Some(step) = self.verification.next_step() {
+            active = true;
+            match step {
+                VerificationStep::Ship(body) => self.input(SourceInput::Verify(body)),
+                VerificationStep::Exact { number, item } => {
+                    self.order_disk(Some(SourceJob::Verify { number }), verification::hold(&item));
+                }
+                VerificationStep::Resync(reason) => {
+                    self.input(SourceInput::Marked { marks: Vec::new(), reason });
+                }
+                VerificationStep::News(news) => self.reports.news.push(news),
+            }
+        }
+        active
     }
 
     fn tell(&mut self, input: SourceInput) {
@@ -228,6 +266,12 @@ impl BlockSource {
             }
             Some(SourceJob::Sync) => self.input(SourceInput::Synced { ok }),
             Some(SourceJob::Copy { round }) => self.copy_was_read(round, &work, buffer, result),
+            // No write of that block begins before the queue's next dispatch.
+            Some(SourceJob::Verify { number }) => {
+                if let Some(body) = self.verification.describe_now(number) {
+                    self.input(SourceInput::Verify(body));
+                }
+            }
             // It goes on serving: a removed image that is still open may be the only copy.
             None => {
                 if let Err(error) = result {

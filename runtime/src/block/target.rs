@@ -12,7 +12,7 @@ use havre_core::{
     machine::{Machine as _, Out},
     replication::{
         intent::MarkId,
-        stream::{ItemKey, MARKS_PER_MESSAGE_MAX, ToSource, ToTarget, split_frame},
+        stream::{ItemKey, MARKS_PER_MESSAGE_MAX, StreamElement, ToSource, ToTarget, split_frame},
         target::{
             ElementKind, ReplicationTarget, TargetAction, TargetConfig, TargetInput, TargetOrder,
         },
@@ -29,17 +29,22 @@ use super::{
     queue::{DiskQueue, ImageJob},
     request::place_of,
     role::RoleReports,
+    verification,
     waker::LoopWaker,
     work::{DiskWork, failure_in_words, surveyed},
 };
-use crate::volume::dialer::{ANSWER_LIMIT, FromSource, SourceConnection};
+use crate::{
+    verification::{ExactQuestion, TargetVerification},
+    volume::dialer::{ANSWER_LIMIT, FromSource, SourceConnection},
+};
 
 /// Elements that may have ended behind one that has not.
 const UNREPORTED_MAX: usize = 1024;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 enum TargetJob {
     Element { seq: Seq, disk: u8 },
+    Verify { seq: Seq, question: ExactQuestion },
     Sync,
 }
 
@@ -52,6 +57,7 @@ pub(super) struct BlockTarget {
     buffers: Vec<BlockBuffer>,
     /// Elements in their order, each with its result once it has one.
     unreported: VecDeque<(Seq, Option<Result<(), String>>)>,
+    verification: TargetVerification,
     queue: DiskQueue<TargetJob>,
     /// The state directory of the volume, until the first resync is complete.
     notes: Option<PathBuf>,
@@ -68,6 +74,11 @@ impl BlockTarget {
         let (module, signature, now) =
             (settings.module, settings.signature, (settings.system.clock)());
         let config = TargetConfig { module, signature, generation, answer_timeout: ANSWER_LIMIT };
+        let disks = ModuleDisks::to_follow(settings, generation, keep_aside)?;
+        let queue = DiskQueue::start(disks, waker)?;
+        let setup = verification::setup(settings, Arc::clone(queue.disks()), waker);
+        let verification = TargetVerification::new(setup);
+        let news = verification::before_resync(settings, queue.disks(), verification.differences());
         Ok(Self {
             machine: ReplicationTarget::new(config, now),
             out: Out::new(),
@@ -76,12 +87,10 @@ impl BlockTarget {
             peer: SourceConnection::new(settings.link.clone()),
             buffers: (0..REQUESTS_MAX).map(|_| BlockBuffer::new(TRANSFER_BYTES_MAX)).collect(),
             unreported: VecDeque::with_capacity(UNREPORTED_MAX),
-            queue: DiskQueue::start(
-                ModuleDisks::to_follow(settings, generation, keep_aside)?,
-                waker,
-            )?,
+            verification,
+            queue,
             notes: Some(settings.notes.clone()),
-            reports: RoleReports::default(),
+            reports: RoleReports { news, finished: Vec::new() },
         })
     }
 
@@ -100,6 +109,10 @@ impl BlockTarget {
         self.now = now;
         self.machine.handle_timeout(now, &mut self.out);
         self.run();
+        while let Some(answer) = self.verification.next_answer() {
+            self.peer.send(&answer);
+        }
+        self.reports.news.extend(self.verification.news.take());
         let mut active = self.exchange().unwrap_or_else(|reason| {
             self.peer.drop_connection();
             self.input(TargetInput::Disconnected { reason });
@@ -159,6 +172,9 @@ impl BlockTarget {
             let work = unpack(payload, buffer);
             connection.consume(used);
             match message {
+                ToTarget::Element { seq, element: StreamElement::Verify(body) } => {
+                    self.take_verification(seq, &body)?;
+                }
                 ToTarget::Element { seq, element } => {
                     self.take_element(seq, (&element).into(), work)?
                 }
@@ -166,6 +182,24 @@ impl BlockTarget {
             }
         }
         Ok(any)
+    }
+
+    fn take_verification(&mut self, seq: Seq, body: &[u8]) -> Result<(), String> {
+        let before = self.unreported.len();
+        self.input(TargetInput::Received { seq, kind: ElementKind::Work { sync: false } });
+        // Without an entry it was received already, or is out of turn.
+        let Some((_, result)) = self.unreported.get_mut(before) else { return Ok(()) };
+        *result = Some(Ok(()));
+        if let Some(question) = self.verification.take(body)? {
+            *result = None;
+            let work = verification::hold(&question.item);
+            self.queue.push(
+                Some(TargetJob::Verify { seq, question }),
+                work,
+                BlockBuffer::default(),
+            );
+        }
+        Ok(())
     }
 
     /// The bytes of `work` are in the last buffer.
@@ -212,6 +246,12 @@ impl BlockTarget {
                 let image = self.queue.disks().image(disk);
                 let index = self.unreported.partition_point(|(other, _)| *other < seq);
                 self.unreported[index].1 = Some(result.map_err(|e| failure_in_words(image, &e)));
+            }
+            // No write of that block begins before the queue's next dispatch.
+            Some(TargetJob::Verify { seq, question }) => {
+                self.peer.send(&self.verification.answer_now(question));
+                let index = self.unreported.partition_point(|(other, _)| *other < seq);
+                self.unreported[index].1 = Some(Ok(()));
             }
             Some(TargetJob::Sync) => self.input(TargetInput::Synced { ok: result.is_ok() }),
             None => {

@@ -3,6 +3,7 @@
 mod disk;
 mod holes;
 mod node;
+mod verification;
 
 use std::{
     io,

@@ -20,6 +20,12 @@ pub(super) struct LoopWaker {
     woken: AtomicBool,
 }
 
+impl std::task::Wake for LoopWaker {
+    fn wake(self: std::sync::Arc<Self>) {
+        Self::wake(&self);
+    }
+}
+
 impl LoopWaker {
     pub(super) fn new() -> io::Result<Self> {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;

@@ -20,6 +20,8 @@ pub(super) enum DiskWork {
     /// If it fails for lack of room, the buffer gets what the disk holds there now.
     Write(DiskExtent),
     Zero(DiskExtent),
+    /// Does nothing, but is ordered like a write.
+    Hold(DiskExtent),
     Flush {
         disk: u8,
     },
@@ -77,7 +79,9 @@ impl ChangedPart {
 impl DiskWork {
     pub(super) const fn changes(&self) -> ChangedPart {
         match self {
-            Self::Write(extent) | Self::Zero(extent) => ChangedPart::Blocks(*extent),
+            Self::Write(extent) | Self::Zero(extent) | Self::Hold(extent) => {
+                ChangedPart::Blocks(*extent)
+            }
             Self::Mark(_) | Self::Unmark(_) => ChangedPart::Marks,
             Self::MarkFirst(_) => ChangedPart::MarksBeforeBlocks,
             Self::RenewLabels | Self::CheckLabels => ChangedPart::Labels,
@@ -109,6 +113,7 @@ impl DiskWork {
             }
             Self::Zero(extent) => disks.image(extent.disk).zero(extent, scratch),
             Self::Flush { disk } => disks.image(disk).flush(),
+            Self::Hold(_) => Ok(()),
             Self::FlushAll => disks.images().iter().try_for_each(DiskImage::flush),
             Self::Digest(region) => digest(disks.image(region.disk), region, buffer, scratch),
             Self::Compare { region, shape } => {

@@ -40,6 +40,7 @@ impl CommandArguments {
             | Self::Checkloop(_)
             | Self::Farm(_)
             | Self::Quarantine(_)
+            | Self::Verify(_)
             | Self::State(_)
             | Self::Waitstate(_)
             | Self::Waitstart(_)

@@ -12,7 +12,7 @@ const WITH_VALUE: [&str; 3] = ["-H", "--hosts", "--state-dir"];
 const KILL: [&str; 3] = ["-name", "-argregex", "-level"];
 
 /// Words of SafeKit at the beginning of a command, and ours in their place.
-pub(super) const SPELLINGS: [(&[&str], &[&str]); 16] = [
+pub(super) const SPELLINGS: [(&[&str], &[&str]); 17] = [
     (&["-p"], &["paths"]),
     (&["-r"], &["run", "--"]),
     (&["-E"], &["module", "export", "-m"]),
@@ -29,6 +29,7 @@ pub(super) const SPELLINGS: [(&[&str], &[&str]); 16] = [
     (&["cluster", "confcheck"], &["config", "check"]),
     (&["cluster", "confinfo"], &["cluster", "state"]),
     (&["dump"], &["snapshot"]),
+    (&["rfsverify"], &["verify"]),
 ];
 
 const OWN_KEYS: &str = "the cluster's keys protect all traffic of every module; they come with \
@@ -40,7 +41,7 @@ const NO_CHOICE_OF_SYNC: &str = "what may differ is noted on disk before it chan
                                  --fullsync` compares everything";
 
 /// Words of SafeKit that are not offered, and why.
-pub(super) const NOT_OFFERED: [(&[&str], &str); 23] = [
+pub(super) const NOT_OFFERED: [(&[&str], &str); 22] = [
     (
         &["-G"],
         "a member trusts nobody who sends it another membership: `havre cluster init --replace` \
@@ -51,7 +52,6 @@ pub(super) const NOT_OFFERED: [(&[&str], &str); 23] = [
     (&["update"], "what may change under a running module does so by `havre module config`"),
     (&["rfssync"], NO_CHOICE_OF_SYNC),
     (&["rfsdiff"], NO_CHOICE_OF_SYNC),
-    (&["rfsverify"], "`havre second --fullsync` compares all and repairs what differs"),
     (&["clean"], "logs and records are bounded by themselves"),
     (&["webserver"], NO_WEB_SERVER),
     (&["webservercfg"], NO_WEB_SERVER),

@@ -15,9 +15,14 @@ use havre_core::{
     },
     rng::Rng,
 };
-use havre_replication::files::resync::{CopyStop, StepLink};
+use havre_replication::{
+    files::resync::{CopyStop, StepLink},
+    verify::CopyDifference,
+};
 
-use self::{node::FileNode, primary::Primary, secondary::Secondary};
+use self::{
+    node::FileNode, primary::Primary, secondary::Secondary, verifying::SimulatedVerification,
+};
 use super::{
     application::SimulatedApplication,
     script::{FileScript, FileStep, PairEvent, START},
@@ -27,6 +32,7 @@ use super::{
 mod node;
 mod primary;
 mod secondary;
+mod verifying;
 
 /// Attempts at a resync, without further faults, after which the pair counts as stuck.
 const ATTEMPTS_MAX: u32 = 3;
@@ -39,7 +45,8 @@ pub struct FileRunOptions {
     pub seed: u64,
     /// The version of the stream that the nodes agree on.
     pub protocol: u16,
-    /// Whether the dirty sets are judged after every step, or only before each `resync`.
+    /// Whether the dirty sets are judged after every step and the copies are verified, or the dirty
+    /// sets are judged only before each `resync`.
     pub judges_every_step: bool,
 }
 
@@ -58,6 +65,10 @@ pub enum FileFault {
     NeverInSync(String),
     /// A resync was given up on healthy disks. Under steady changes it might never end.
     ResyncFailed(String),
+    /// A verification reports this of equal copies.
+    FalseAlarm(CopyDifference),
+    /// A whole verification has missed this difference.
+    NotVerified(String),
 }
 
 impl fmt::Display for FileFault {
@@ -67,6 +78,10 @@ impl fmt::Display for FileFault {
             Self::NotDirty(what) => write!(f, "after a restart the pair is in sync, but {what}"),
             Self::NeverInSync(why) => write!(f, "the pair never gets in sync: {why}"),
             Self::ResyncFailed(why) => write!(f, "a resync fails without a disk error: {why}"),
+            Self::FalseAlarm(found) => {
+                write!(f, "a false alarm at {}: {}", found.place, found.kind)
+            }
+            Self::NotVerified(what) => write!(f, "a verification finds nothing, but {what}"),
         }
     }
 }
@@ -90,6 +105,7 @@ struct FilePair {
     rng: Rng,
     tally: FileRunTally,
     had_disk_error: bool,
+    verification: SimulatedVerification,
     fault: Option<FileFault>,
 }
 
@@ -119,6 +135,9 @@ pub fn run(script: &FileScript, options: FileRunOptions) -> Result<FileRunTally,
         pair.resync();
     }
     pair.finish();
+    if options.judges_every_step {
+        pair.judge_verification();
+    }
     pair.fault.map_or(Ok(pair.tally), Err)
 }
 
@@ -133,6 +152,7 @@ impl FilePair {
             rng: Rng::new(options.seed),
             tally: FileRunTally::default(),
             had_disk_error: false,
+            verification: SimulatedVerification::new(),
             fault: None,
         }
     }
@@ -171,8 +191,17 @@ impl FilePair {
             self.judge_copies();
             if self.options.judges_every_step {
                 self.judge_dirty_sets();
+                self.go_on_verifying();
             }
         }
+    }
+
+    fn go_on_verifying(&mut self) {
+        if !self.is_in_sync() {
+            return self.verification.interrupt();
+        }
+        let found = self.verification.advance([&self.primary.node, &self.secondary.node]).pop();
+        self.fault = self.fault.take().or(found.map(FileFault::FalseAlarm));
     }
 
     fn event(&mut self, event: PairEvent) {

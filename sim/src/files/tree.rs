@@ -79,6 +79,10 @@ impl ComparedTree {
         self
     }
 
+    pub fn places(&self) -> impl Iterator<Item = &Location> {
+        self.entries.keys()
+    }
+
     fn holds_excluded(&self, directory: &Location) -> bool {
         let prefix = directory.join(b"").path;
         self.excluded.iter().any(|place| place.path.starts_with(&prefix))

@@ -168,5 +168,6 @@ pub(super) fn work(
             }
         }
         StreamElement::SyncPoint | StreamElement::CaughtUp { .. } => Some(ElementWork::Nothing),
+        StreamElement::Verify(_) => None,
     }
 }

@@ -168,7 +168,7 @@ impl SimulatedSource {
                 };
             }
             // The simulated target never asks.
-            ToSource::SizesWanted => return,
+            ToSource::SizesWanted | ToSource::Verified(_) => return,
             ToSource::Failed { reason } => PeerInput::Gone { reason },
         };
         self.input(SourceInput::Peer(input), cx);

@@ -10,7 +10,7 @@ use super::SourceFile;
 const CRATES: [(&str, &[&str]); 10] = [
     ("core", &["havre-core"]),
     ("replication", &["havre-core"]),
-    ("runtime", &["havre-core"]),
+    ("runtime", &["havre-core", "havre-replication"]),
     ("sim", &["havre-core", "havre-replication", "havre-runtime"]),
     ("console", &["havre-core", "havre-runtime"]),
     (

@@ -31,6 +31,7 @@ pub(super) fn of(l: Language, node: &str, impediment: &Impediment) -> (String, S
         Impediment::TakeoverFailed { error } => {
             (takeover_failed(l, node, error), try_again(l, node))
         }
+        Impediment::CopiesDiffer { count } => (copies_differ(l, count), review_differences(l)),
         Impediment::ResyncStalled => (resync_stalled(l, node), check_resync(l)),
     }
 }
@@ -128,6 +129,16 @@ words! {
         "Corrigez la cause sur {node}, puis testez un basculement."
         "Beheben Sie die Ursache auf {node} und testen Sie dann eine Umschaltung."
         "Corrija la causa en {node} y pruebe después una conmutación.";
+    copies_differ(count)
+        "A verification has found differences between the two copies: {count}."
+        "Une vérification a trouvé des différences entre les deux copies : {count}."
+        "Eine Prüfung hat Unterschiede zwischen den beiden Kopien gefunden: {count}."
+        "Una verificación ha encontrado diferencias entre las dos copias: {count}.";
+    review_differences()
+        "Review them in the console or with `havre verify --status`, then repair them."
+        "Examinez-les dans la console ou avec `havre verify --status`, puis réparez-les."
+        "Sehen Sie sie in der Konsole oder mit `havre verify --status` an und reparieren Sie sie."
+        "Revíselas en la consola o con `havre verify --status` y repárelas después.";
     resync_stalled(node)
         "The resync from {node} has made no progress for more than 30 seconds."
         "La resynchronisation depuis {node} n’avance plus depuis plus de 30 secondes."

@@ -35,6 +35,7 @@ pub(super) fn build(
         send_timeout: view.time_or_default("sendtimeout"),
         resync_bytes_per_second_max: view.count("reiallowedbw").map(|kib| kib * 1024),
         directories: Vec::new(),
+        verify_period: view.time("verify"),
         disk: VirtualDiskConfig {
             kind: match view.word("type") {
                 Some("block") => ReplicatedKind::Block,

@@ -375,6 +375,12 @@ static RFS_ATTRIBUTES: &[A] = &[
     )
     .live(),
     A::optional(
+        "verify",
+        ValueKind::Time(TimeUnit::Days, Duration::from_secs(1), Duration::from_hours(8_760)),
+        "no schedule",
+        "Time between two comparisons of the copies in the background (Havre's own attribute).",
+    ),
+    A::optional(
         "reiallowedbw",
         ValueKind::Count(1, 1 << 32),
         "no limit",

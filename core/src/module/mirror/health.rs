@@ -324,6 +324,13 @@ impl Mirror {
         if let Some(error) = self.failed_takeover.clone().filter(|_| self.mode.follows()) {
             return Some(Impediment::TakeoverFailed { error });
         }
+        let is_paired = matches!(self.shown(), (State::Prim | State::Second, Phase::Ready));
+        let count = self.differences;
+        let differing = (is_paired && count > 0).then_some(Impediment::CopiesDiffer { count });
+        self.replication_impediment(now).or(differing)
+    }
+
+    fn replication_impediment(&self, now: Instant) -> Option<Impediment> {
         let link = self.link().filter(|_| self.settings.shape.replicated)?;
         let stall = self.settings.storage.stall;
         let held = match link {

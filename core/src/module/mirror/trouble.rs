@@ -53,6 +53,11 @@ impl Mirror {
                 self.trouble(&reason, out);
             }
             VolumeNews::Warning(text) => self.notify(EventKind::Warning(text), out),
+            VolumeNews::Verification { differences, note } => {
+                self.differences = differences;
+                let kind = if differences > 0 { EventKind::Warning } else { EventKind::Message };
+                note.into_iter().for_each(|note| self.notify(kind(note), out));
+            }
         }
     }
 

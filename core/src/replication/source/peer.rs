@@ -141,7 +141,8 @@ impl ReplicationSource {
         out: &mut Out<SourceAction>,
     ) {
         let generation = self.generation;
-        self.ship_element(StreamElement::CaughtUp { generation, bytes_copied }, now, out);
+        self.caught_up_at =
+            self.ship_element(StreamElement::CaughtUp { generation, bytes_copied }, now, out);
         out.push(SourceAction::News(VolumeNews::CaughtUp { generation, bytes_copied }));
     }
 

@@ -141,6 +141,9 @@ pub enum SourceInput {
     /// up](super::ReplicationSource::is_held_up). They come from the kernel's cache: no application
     /// can be told that they failed, so they are applied without the target.
     Part,
+    /// Ships this as a [`StreamElement::Verify`](crate::replication::stream::StreamElement::Verify)
+    /// if the target is in sync.
+    Verify(Vec<u8>),
     /// The target or the connection says something.
     Peer(PeerInput),
     /// A resynchronisation order was carried out.
@@ -151,6 +154,15 @@ pub enum SourceInput {
         op: OpId,
         order: SourceOrder,
     },
+}
+
+/// A connection over which the target is in sync. A later connection has another value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SynchronisedStream {
+    pub generation: Generation,
+    pub protocol: u16,
+    /// The position at which the target was last caught up.
+    pub since: Seq,
 }
 
 /// Facts about the target.

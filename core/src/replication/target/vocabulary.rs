@@ -96,7 +96,7 @@ impl From<&StreamElement> for ElementKind {
     fn from(element: &StreamElement) -> Self {
         match element {
             StreamElement::Change { sync, .. } => Self::Work { sync: *sync },
-            StreamElement::Item { .. } => Self::Work { sync: false },
+            StreamElement::Item { .. } | StreamElement::Verify(_) => Self::Work { sync: false },
             StreamElement::SyncPoint => Self::SyncPoint,
             StreamElement::CaughtUp { generation, bytes_copied } => {
                 Self::CaughtUp { generation: *generation, bytes_copied: *bytes_copied }

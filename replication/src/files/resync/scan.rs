@@ -19,7 +19,7 @@ static ZEROS: LazyLock<Digest> = LazyLock::new(|| digest(&vec![0; BLOCK_BYTES as
 static EMPTY: LazyLock<Digest> = LazyLock::new(|| digest(&[]));
 
 /// First half of a BLAKE3 hash.
-fn digest(bytes: &[u8]) -> Digest {
+pub(crate) fn digest(bytes: &[u8]) -> Digest {
     *blake3::hash(bytes).as_bytes().first_chunk().expect("a hash has 32 bytes")
 }
 
@@ -63,7 +63,7 @@ pub(super) fn xattrs_digest(xattrs: &Xattrs) -> Digest {
 }
 
 /// For each attribute: length of name (u16), name, length of value (u32), value.
-pub(super) fn encode_xattrs(xattrs: &Xattrs) -> Vec<u8> {
+pub(crate) fn encode_xattrs(xattrs: &Xattrs) -> Vec<u8> {
     let mut all = Vec::new();
     for (name, value) in xattrs {
         all.extend_from_slice(&u16::try_from(name.len()).unwrap_or(0).to_le_bytes());
@@ -160,7 +160,7 @@ pub fn tree_size(
 }
 
 /// Opens a regular file for reading; `None` if there is none at this place.
-pub(in crate::files) fn open_file(
+pub(crate) fn open_file(
     places: &ReplicatedDirectories,
     file: &Location,
 ) -> io::Result<Option<(Handle, InodeStatus)>> {

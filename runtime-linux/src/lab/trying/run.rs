@@ -54,6 +54,11 @@ fn on_servers(
     for fault in if arguments.faults.is_empty() { all } else { &arguments.faults } {
         play(case, &mut site, *fault);
     }
+    if !case.has_failed() && !module.servers.data.is_empty() {
+        let verify =
+            step(&mut site, "verify the copies".to_owned(), |site| site.havre(0, "verify"));
+        case.add(TriedStep { gap: None, ..verify });
+    }
     if let Some(folder) = &arguments.logs {
         keep_logs(case, &mut site, &folder.join(&module.case.name))?;
     } else if case.has_failed() {

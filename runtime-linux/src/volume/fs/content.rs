@@ -3,7 +3,10 @@
 use std::{io, ops::Range, os::fd::BorrowedFd};
 
 use havre_core::replication::record::AllocateMode;
-use rustix::{fs::FallocateFlags, io::Errno};
+use rustix::{
+    fs::{FallocateFlags, OFlags},
+    io::Errno,
+};
 
 use crate::pieces::write_at;
 
@@ -18,6 +21,25 @@ pub(super) fn read_at(file: BorrowedFd<'_>, buffer: &mut [u8], offset: u64) -> i
         }
     }
     Ok(done)
+}
+
+/// A direct read first writes back what the cache has changed in its range. A file system that
+/// refuses direct reads is read through the cache.
+pub(super) fn read_uncached(
+    file: BorrowedFd<'_>,
+    buffer: &mut [u8],
+    offset: u64,
+) -> io::Result<usize> {
+    let flags = rustix::fs::fcntl_getfl(file)?;
+    let direct = rustix::fs::fcntl_setfl(file, flags | OFlags::DIRECT)
+        .and_then(|()| rustix::io::pread(file, &mut *buffer, offset));
+    rustix::fs::fcntl_setfl(file, flags)?;
+    match direct {
+        Err(Errno::INVAL | Errno::INTR | Errno::AGAIN) => read_at(file, buffer, offset),
+        // The rest may begin at an offset that a direct read refuses.
+        Ok(done) => Ok(done + read_at(file, &mut buffer[done..], offset + done as u64)?),
+        Err(error) => Err(error.into()),
+    }
 }
 
 pub(super) fn allocate(

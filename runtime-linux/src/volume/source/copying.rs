@@ -26,14 +26,11 @@ use havre_replication::files::{
     history::{CopyOrder, MarkedChanges},
     resync::{CopyStop, CopyTally, ResyncSource, copy_size},
 };
+use havre_runtime::volume::helper::HelperThread;
 
 use self::link::{ChannelLink, EncodedStep, PayloadPool};
 use super::{SourceDataPath, meter::CopyMeter, yielding::CopyYield};
-use crate::{
-    clock,
-    volume::{helper::HelperThread, quarantined::directory_sizes},
-    waker::Waker,
-};
+use crate::{clock, volume::quarantined::directory_sizes, waker::Waker};
 
 mod link;
 

@@ -96,6 +96,10 @@ impl SourceDataPath {
                 }
                 Err(error) => PeerInput::Gone { reason: error.to_string() },
             },
+            ToSource::Verified(body) => match self.verification.answered(clock::now(), &body) {
+                Ok(()) => return,
+                Err(reason) => PeerInput::Gone { reason },
+            },
             ToSource::SizesWanted => return self.copying.measure_directories(),
             ToSource::Failed { reason } => {
                 let reason = format!("the other node says: {reason}");

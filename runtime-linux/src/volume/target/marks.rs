@@ -8,9 +8,10 @@ use havre_core::replication::{
     stream::{ItemKey, ToSource, in_messages},
 };
 use havre_replication::files::links::under_other_names;
+use havre_runtime::volume::helper::HelperThread;
 
 use super::TargetDataPath;
-use crate::{volume::helper::HelperThread, waker::Waker};
+use crate::waker::Waker;
 
 /// Finding the other names of a file may take a walk through the copy, so a thread does it.
 pub(super) struct MarksSearch {

@@ -22,15 +22,17 @@ use havre_replication::files::{
     quarantine::{FileQuarantine, RoomShortage, free_bytes},
     resync::ResyncTarget,
 };
-use havre_runtime::quarantine::{
-    QuarantineConsent, QuarantineDuty, QuarantineQuestion, QuarantineRecords,
+use havre_replication::verify::repair::worth_keeping;
+use havre_runtime::{
+    quarantine::{QuarantineConsent, QuarantineDuty, QuarantineQuestion, QuarantineRecords},
+    verification::KNOWN_FOLDER,
+    volume::helper::HelperThread,
 };
 
 use super::{TargetDataPath, duty};
 use crate::{
     volume::{
-        helper::HelperThread,
-        quarantined::{directory_sizes, kept_aside, replicated_files},
+        quarantined::{directory_sizes, forget_replicated_files, kept_aside, replicated_files},
         settings::VolumeSettings,
     },
     waker::Waker,
@@ -49,7 +51,7 @@ pub(super) struct TargetQuarantine {
     pub(super) protocol: u16,
     awaits_sizes: bool,
     /// Files were quarantined, possibly by an earlier attempt, and not reported yet.
-    has_news: bool,
+    pub(super) has_news: bool,
     consent_due: Instant,
 }
 
@@ -203,10 +205,22 @@ impl TargetDataPath {
             let replicated = || replicated_files(&self.settings.state_dir);
             (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
         });
+        let aside = aside.or_else(|| self.quarantine_of_known_differences());
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         self.fixer = ResyncTarget::new(aside, now, self.quarantine.protocol)
             .rewriting(!self.settings.trust.holds());
         self.send_marks();
+    }
+
+    fn quarantine_of_known_differences(&mut self) -> Option<FileQuarantine> {
+        let kept = worth_keeping(self.applier.places(), &self.verification.differences());
+        let state_dir = &self.settings.state_dir;
+        if kept.is_empty() {
+            // A list that stays only spares a file its second quarantine.
+            let _ = forget_replicated_files(state_dir);
+            return None;
+        }
+        Some(FileQuarantine::of_places(KNOWN_FOLDER, kept, replicated_files(state_dir)))
     }
 
     /// If a step failed because the quarantine fills the disk, pauses the resync and says why.

@@ -54,6 +54,10 @@ impl BlockSource {
                     self.copies.answered(MarkId(item), pieces);
                     continue;
                 }
+                ToSource::Verified(body) => {
+                    self.verification.answered(self.now, &body)?;
+                    continue;
+                }
                 // Only the target of a directory asks this.
                 ToSource::SizesWanted => return Err(MALFORMED.into()),
                 ToSource::Failed { reason } => {

@@ -376,7 +376,7 @@ impl Primary {
                 return;
             }
             ToSource::Failed { reason } => PeerInput::Gone { reason },
-            ToSource::Hello(_) | ToSource::SizesWanted => return,
+            ToSource::Hello(_) | ToSource::SizesWanted | ToSource::Verified(_) => return,
         };
         self.handle(SourceInput::Peer(input));
     }

@@ -8,8 +8,11 @@ use havre_core::{
         stream::{ItemKey, StreamElement, ToSource, ToTarget},
     },
 };
-use havre_replication::files::{
-    apply::ChangeApplier, dirty_set::DirtySet, links::under_other_names, resync::ResyncTarget,
+use havre_replication::{
+    files::{
+        apply::ChangeApplier, dirty_set::DirtySet, links::under_other_names, resync::ResyncTarget,
+    },
+    verify::{CopyDifference, repair::prepare_repair},
 };
 
 use super::node::FileNode;
@@ -32,6 +35,12 @@ impl Secondary {
     pub(super) fn mark(&mut self, item: MarkedItem) {
         let mark = self.dirty.id(item);
         self.dirty.persist(&[mark]).expect("the log takes everything");
+    }
+
+    pub(super) fn prepare_repair(&mut self, differences: &[CopyDifference]) {
+        let failed = prepare_repair(self.applier.places(), &mut self.dirty, differences, "verify");
+        let failed = failed.expect("the log takes everything");
+        assert!(failed.is_empty(), "the disk works: {failed:?}");
     }
 
     pub(super) fn sync(&mut self) -> Option<ToSource> {
@@ -125,7 +134,7 @@ impl Secondary {
                 self.dirty.resync_ended();
                 Ok(None)
             }
-            StreamElement::SyncPoint => Ok(None),
+            StreamElement::SyncPoint | StreamElement::Verify(_) => Ok(None),
         }
     }
 }

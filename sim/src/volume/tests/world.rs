@@ -36,6 +36,7 @@ fn rfs(contract: BarrierAcknowledgement, write: WriteMode) -> RfsConfig {
         write,
         acl: false,
         disk: Default::default(),
+        verify_period: None,
         port: None,
         lock_timeout: Duration::from_secs(2),
         send_timeout: Duration::from_secs(1),

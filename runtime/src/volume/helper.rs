@@ -9,11 +9,10 @@ use std::{
         atomic::{AtomicBool, Ordering},
         mpsc::{Receiver, Sender, channel},
     },
+    task::Waker,
     thread::{Builder, JoinHandle},
     time::Duration,
 };
-
-use crate::waker::Waker;
 
 /// How long the thread waits for more before it ends.
 const REST: Duration = Duration::from_secs(1);
@@ -33,7 +32,7 @@ struct HelperState<R> {
     queue: Mutex<JobQueue<R>>,
     changed: Condvar,
     sender: Sender<R>,
-    waker: Arc<Waker>,
+    waker: Waker,
     panicked: AtomicBool,
 }
 
@@ -44,7 +43,7 @@ impl Drop for PanicNotice<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.store(true, Ordering::Release);
-            self.1.wake();
+            self.1.wake_by_ref();
         }
     }
 }
@@ -58,7 +57,8 @@ struct JobQueue<R> {
 
 impl<R: Send + 'static> HelperThread<R> {
     /// `name` is given to the thread.
-    pub fn new(name: &'static str, waker: Arc<Waker>) -> Self {
+    pub fn new(name: &'static str, waker: impl Into<Waker>) -> Self {
+        let waker = waker.into();
         let (sender, results) = channel();
         let queue = JobQueue { jobs: VecDeque::new(), thread: None, closing: false };
         let (changed, panicked) = (Condvar::new(), AtomicBool::new(false));
@@ -107,7 +107,7 @@ impl<R> HelperState<R> {
             if let Some(job) = queue.jobs.pop_front() {
                 drop(queue);
                 job(&self.sender);
-                self.waker.wake();
+                self.waker.wake_by_ref();
                 queue = self.lock();
                 continue;
             }
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_thread_that_has_ended_for_want_of_work_is_started_again() {
-        let helper = HelperThread::new("test", Arc::new(Waker::new().expect("a descriptor")));
+        let helper = HelperThread::new("test", Waker::noop().clone());
         let queue = || helper.shared.lock();
         assert!(queue().thread.is_none(), "no work, no thread");
         for round in 0..2 {
@@ -170,8 +170,7 @@ mod tests {
     #[test]
     fn what_is_queued_is_done_before_the_end() {
         let done = Arc::new(Mutex::new(0));
-        let helper =
-            HelperThread::<u32>::new("test", Arc::new(Waker::new().expect("a descriptor")));
+        let helper = HelperThread::<u32>::new("test", Waker::noop().clone());
         for _ in 0..5 {
             let done = Arc::clone(&done);
             helper.run(move |_| *done.lock().expect("no panic") += 1);
@@ -182,8 +181,7 @@ mod tests {
 
     #[test]
     fn the_panic_of_a_job_reaches_whoever_waits_for_its_result() {
-        let helper =
-            HelperThread::<u32>::new("test", Arc::new(Waker::new().expect("a descriptor")));
+        let helper = HelperThread::<u32>::new("test", Waker::noop().clone());
         helper.run(|_| panic!("planned"));
         let waiting = std::panic::AssertUnwindSafe(|| results(&helper, 1));
         assert!(std::panic::catch_unwind(waiting).is_err());

@@ -1,0 +1,176 @@
+//! The comparison of an application's two copies: its progress, what differs, and the repair.
+
+mod words;
+
+use axum::{
+    Form,
+    extract::Path,
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use havre_core::{
+    status::{Impediment, State},
+    verdict::VerdictCause,
+};
+use havre_runtime::{
+    admin::client::AdminClient,
+    verification::{VerificationActivity, VerificationReport, VerifyOrder},
+};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::{
+    page::{
+        self, Screen,
+        answer::{FormAnswer, FormResult, not_found},
+        parts::{Tone, command, fact, moment},
+    },
+    picture::{ClusterPicture, ModulePicture},
+    routes::RouteTable,
+    visit::{AccountRole, Visit},
+    words::Language,
+};
+
+pub(crate) fn routes(table: &mut RouteTable) {
+    // The names of an application's files are not for everybody who may watch it.
+    table.page(AccountRole::Control, "/modules/{name}/verification", get(show).post(order));
+}
+
+fn path_of(module: &str) -> String {
+    format!("/modules/{module}/verification")
+}
+
+/// The way to this page from the page of an application that replicates data.
+pub(crate) fn link(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+    let mut statuses = module.members.iter().filter_map(|node| picture.status(node, &module.name));
+    let replicates = statuses.any(|it| it.safeguards.as_ref().is_some_and(|it| it.replicated));
+    html! {
+        @if replicates && visit.may(AccountRole::Control) {
+            a href=(path_of(&module.name)) { (words::verify(visit.language)) }
+        }
+    }
+}
+
+/// The button that leads to this page while the copies differ.
+pub(crate) fn review(visit: &Visit, module: &ModulePicture) -> Markup {
+    let differs = matches!(
+        module.verdict.cause,
+        VerdictCause::Impeded { impediment: Impediment::CopiesDiffer { .. }, .. }
+    );
+    html! {
+        @if differs && visit.may(AccountRole::Control) {
+            a.btn.main href=(path_of(&module.name)) { (words::review(visit.language)) }
+        }
+    }
+}
+
+fn primary(visit: &Visit, name: &str) -> Result<AdminClient, String> {
+    let picture = visit.console.picture();
+    let serves = |node: &&String| {
+        picture.status(node, name).is_some_and(|it| matches!(it.state, State::Prim | State::Alone))
+    };
+    let node = picture.module(name).and_then(|module| module.members.iter().find(serves));
+    let node = node.ok_or_else(|| words::no_primary(visit.language))?;
+    Ok(visit.console.client(node))
+}
+
+async fn show(visit: Visit, Path(name): Path<String>) -> Response {
+    let l = visit.language;
+    if visit.console.picture().module(&name).is_none() {
+        return not_found(&visit, &name);
+    }
+    let report = match primary(&visit, &name) {
+        Ok(client) => client.verification(&name).await.map_err(|error| words::failed(l, error)),
+        Err(sentence) => Err(sentence),
+    };
+    let content = html! {
+        div.head { h1 { (words::title(l, &name)) } a href={ "/modules/" (name) } { (name) } }
+        p { (words::explanation(l)) }
+        section #verification .card data-region data-refresh {
+            @match report {
+                Ok(report) => { (state(l, &report)) (orders(l, &name, &report)) },
+                Err(sentence) => (fact(Tone::Off, sentence)),
+            }
+        }
+    };
+    page::whole(&visit, Screen::Application, &words::title(l, &name), content).into_response()
+}
+
+fn state(l: Language, report: &VerificationReport) -> Markup {
+    let activity = match report.activity {
+        VerificationActivity::Idle => None,
+        VerificationActivity::Running => Some(words::running(l)),
+        VerificationActivity::RunningSlowly => Some(words::running_slowly(l)),
+        VerificationActivity::Paused => Some(words::paused(l)),
+        VerificationActivity::Repairing => Some(words::repairing(l)),
+    };
+    html! {
+        @if let Some(activity) = activity {
+            (fact(Tone::Off, html! {
+                (activity)
+                @if let Some(total) = report.bytes_total {
+                    " " (l.bytes(report.bytes_done.min(total))) " / " (l.bytes(total))
+                }
+            }))
+        }
+        @match (report.differences.len(), report.completed_ms) {
+            (0, None) => (fact(Tone::Off, words::never(l))),
+            (0, Some(ended)) => (fact(Tone::Ok, html! { (words::equal(l)) " " (moment(ended)) })),
+            (count, _) => {
+                (fact(Tone::Warn, words::differences(l, count)))
+                table.stack {
+                    @for difference in &report.differences {
+                        tr {
+                            th scope="row" { code { (difference.path) } }
+                            td { (words::kind(l, difference.kind)) }
+                        }
+                    }
+                }
+            },
+        }
+        @if report.is_cut_short { p.help { (words::cut_short(l)) } }
+        @if report.unchecked_links > 0 { p.help { (words::links(l, report.unchecked_links)) } }
+    }
+}
+
+fn orders(l: Language, module: &str, report: &VerificationReport) -> Markup {
+    use VerificationActivity::{Idle, Paused, Repairing, Running, RunningSlowly};
+    let button = |order: VerifyOrder, class: &str, label: String| {
+        html! {
+            form method="post" action=(path_of(module)) {
+                input type="hidden" name="order" value=(order.word());
+                button class=(class) { (label) }
+            }
+        }
+    };
+    let may_repair = !report.differences.is_empty() && report.activity != Repairing;
+    html! {
+        @if may_repair { p { (words::what_repair_does(l)) } }
+        div.acts {
+            @if matches!(report.activity, Idle | RunningSlowly) {
+                (button(VerifyOrder::Start, "main", words::start(l)))
+            }
+            @if matches!(report.activity, Running | RunningSlowly | Paused) {
+                (button(VerifyOrder::Stop, "", words::stop(l)))
+            }
+            @if may_repair { (button(VerifyOrder::Repair, "danger", words::repair(l))) }
+        }
+        (command(l, &format!("havre verify -m {module}{}", if may_repair { " --repair" } else { "" })))
+    }
+}
+
+#[derive(Deserialize)]
+struct VerificationForm {
+    order: VerifyOrder,
+}
+
+async fn order(
+    visit: Visit,
+    Path(name): Path<String>,
+    Form(form): Form<VerificationForm>,
+) -> FormResult {
+    let client = primary(&visit, &name)?.on_behalf(&visit.caller().0);
+    let done = client.order_verification(&name, form.order).await;
+    done.map_err(|error| words::failed(visit.language, error))?;
+    Ok(FormAnswer::GoTo(path_of(&name)))
+}

@@ -1,0 +1,87 @@
+//! Prepares the secondary's directories for the resync that repairs the differences which a
+//! verification has found: it marks them, and moves the secondary's versions into the quarantine.
+//!
+//! The copy lacks those files afterwards, so its record must already call it inconsistent.
+
+use std::{collections::BTreeSet, io};
+
+use havre_core::replication::{item::MarkedItem, quarantine::is_room_short, record::Location};
+
+use super::{CopyDifference, DifferenceKind};
+use crate::files::{
+    directories::ReplicatedDirectories,
+    dirty_set::DirtySet,
+    quarantine::{FileQuarantine, ReplicatedFiles, free_bytes},
+    removal::remove,
+};
+
+/// `folder` names the quarantine folder. Returns the differences that stay, each with the reason.
+///
+/// Fails, before anything is changed, if the marks cannot be made durable.
+pub fn prepare_repair<'a>(
+    places: &mut ReplicatedDirectories,
+    dirty: &mut DirtySet,
+    differences: &'a [CopyDifference],
+    folder: &str,
+) -> Result<Vec<(&'a CopyDifference, io::Error)>, String> {
+    let moves = |difference: &&CopyDifference| difference.kind != DifferenceKind::Attributes;
+    let mark = |difference: &CopyDifference| match difference.place.split() {
+        Some((directory, _)) if moves(&difference) => MarkedItem::Entries { directory },
+        _ => MarkedItem::Attributes { at: difference.place.clone() },
+    };
+    let marks: Vec<_> = differences.iter().map(|it| dirty.id(mark(it))).collect();
+    dirty.persist(&marks)?;
+    let roots = places.tops().map(|top| top.root).collect();
+    let mut quarantine = FileQuarantine::new(folder, roots, ReplicatedFiles::default());
+    let mut room = RoomForBoth::default();
+    let mut move_away = |difference: &CopyDifference| {
+        let place = &difference.place;
+        if !room.take(places, difference)? {
+            return Ok(());
+        }
+        quarantine.before_removal(places, place)?;
+        let (dir, name) = places.parent(place)?;
+        let removed = remove(places, &*dir, name, place);
+        places.forget_parents();
+        removed.map(drop)
+    };
+    let failed = |difference| Some((difference, move_away(difference).err()?));
+    Ok(differences.iter().filter(moves).filter_map(failed).collect())
+}
+
+/// The places that every other resync quarantines before it overwrites them, because this copy may
+/// have the only good version. A file for which there is no room must not stop the resync.
+pub fn worth_keeping(
+    places: &ReplicatedDirectories,
+    differences: &[CopyDifference],
+) -> BTreeSet<Location> {
+    use DifferenceKind::{Content, OnlyOnSecondary, UnreadableOnPrimary};
+    let mut room = RoomForBoth::default();
+    let kept = differences.iter().filter(|difference| {
+        matches!(difference.kind, Content | OnlyOnSecondary | UnreadableOnPrimary)
+            && room.take(places, difference).unwrap_or(false)
+    });
+    kept.map(|difference| difference.place.clone()).collect()
+}
+
+/// Counts the room that the primary's versions need beside the quarantined ones.
+#[derive(Default)]
+struct RoomForBoth {
+    needed_bytes: u64,
+}
+
+impl RoomForBoth {
+    /// Returns whether this copy has anything at that place.
+    fn take(&mut self, places: &ReplicatedDirectories, it: &CopyDifference) -> io::Result<bool> {
+        let Some(status) = places.status(&it.place)? else { return Ok(false) };
+        if it.kind != DifferenceKind::OnlyOnSecondary {
+            let needed = self.needed_bytes + status.allocated;
+            let free = free_bytes(places, it.place.root);
+            if free.is_some_and(|free| is_room_short(needed, needed, free)) {
+                return Err(io::Error::other("there is no room for both versions"));
+            }
+            self.needed_bytes = needed;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,37 @@
+//! The end of a source: what the kernel holds back is written before the machine closes.
+
+use havre_core::replication::source::SourceInput;
+use rustix::io::Errno;
+
+use super::{SourceDataPath, SourceReport};
+use crate::{fuse::FuseSession, volume::fs::open_root};
+
+impl SourceDataPath {
+    /// Before the end: has the kernel write its cached changes back, while requests are still
+    /// answered.
+    pub(super) fn write_back(&mut self) {
+        let kept = self.sessions.iter_mut().map(FuseSession::end_writing);
+        let kept: Vec<_> = self.directories.iter().cloned().zip(kept).collect();
+        self.syncer.run(move |results| {
+            for (directory, kept) in kept {
+                let open = || {
+                    let mount = open_root(&directory);
+                    mount.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+                };
+                if let Err(error) = kept.collect(open) {
+                    tracing::warn!(directory = %directory.display(), %error, "not written back");
+                }
+            }
+            // The loop may have ended.
+            let _ = results.send(SourceReport::WrittenBack);
+        });
+    }
+
+    pub(super) fn close(&mut self) {
+        if let Some((op, order)) = self.closing.take() {
+            self.settle_times();
+            self.input(SourceInput::Order { op, order });
+            self.run();
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! What the two halves of a verification say to each other, and what both store.
+
+use havre_core::replication::stream::HEADER_BYTES_MAX;
+use havre_replication::verify::{
+    CopyDifference, ItemDescription, VerifyQuestion, walk::VerifyProgress,
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct VerificationRecord {
+    /// A run is due whatever the schedule says: none has ever ended, or an earlier release has
+    /// written to a copy since.
+    pub(super) is_owed: bool,
+    /// The run reads at full speed, because somebody waits for it.
+    pub(super) is_urgent: bool,
+    /// When the last run ended or was stopped, in milliseconds since 1970.
+    pub(super) ended_ms: u64,
+    /// When a run last reached its end.
+    pub(super) completed_ms: Option<u64>,
+    pub(super) progress: VerifyProgress,
+}
+
+impl Default for VerificationRecord {
+    fn default() -> Self {
+        let progress = VerifyProgress::default();
+        Self { is_owed: true, is_urgent: false, ended_ms: 0, completed_ms: None, progress }
+    }
+}
+
+/// The body of a `StreamElement::Verify`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum VerifyRequest {
+    Describe {
+        number: u64,
+        question: VerifyQuestion,
+    },
+    /// The target stores this in place of its own record.
+    Results(VerificationRecord),
+    /// The target repairs these in the next resync that its control loop orders.
+    Repair(Vec<CopyDifference>),
+}
+
+/// The body of a `ToSource::Verified`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum VerifyReply {
+    Described {
+        number: u64,
+        description: ItemDescription,
+    },
+    /// Whether the order to repair is durable.
+    RepairNoted(Result<(), String>),
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
+    bincode::serde::encode_to_vec(message, format()).expect("it has no type that bincode refuses")
+}
+
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+    let decoded = bincode::serde::decode_from_slice(body, format());
+    decoded.map(|(message, _)| message).map_err(|error| format!("verification: {error}"))
+}
+
+/// The limit counts decoded memory, which is more than the bytes on the wire.
+fn format() -> impl bincode::config::Config {
+    bincode::config::standard().with_limit::<{ 8 * HEADER_BYTES_MAX }>()
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_core::replication::record::Location;
+    use havre_replication::verify::{DifferenceKind, VerifiedItem, walk::CopyVerifier};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn messages_keep_their_bytes() {
+        let file = Location::new(1, *b"db");
+        let question = VerifiedItem::Content { file: file.clone(), range: 0..9 }.exactly();
+        let difference =
+            CopyDifference { place: file, kind: DifferenceKind::Content, offset: None };
+        let requests = [
+            (
+                VerifyRequest::Describe { number: 7, question },
+                &b"\0\x07\x02\x01\x02db\0\x09\x01"[..],
+            ),
+            (
+                VerifyRequest::Results(VerificationRecord::default()),
+                b"\x01\x01\0\0\0\0\0\0\0\0\0\0",
+            ),
+            (VerifyRequest::Repair(vec![difference]), b"\x02\x01\x01\x02db\0\0"),
+        ];
+        for (request, bytes) in requests {
+            assert_eq!(encode(&request), bytes);
+            assert_eq!(decode(bytes), Ok(request));
+        }
+        let reply = VerifyReply::Described { number: 7, description: ItemDescription::Absent };
+        assert_eq!(encode(&reply), b"\0\x07\0");
+    }
+
+    #[test]
+    fn the_stored_record_keeps_the_place_of_a_run() {
+        let mut verifier = CopyVerifier::new(VerifyProgress::default(), Default::default());
+        verifier.start(vec![VerifiedItem::Entry { place: Location::new(0, *b"\xff") }.exactly()]);
+        let record = VerificationRecord { progress: verifier.saved(), ..Default::default() };
+        let text = serde_json::to_string(&record).expect("it is plain");
+        assert_eq!(serde_json::from_str::<VerificationRecord>(&text).expect("it is read"), record);
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_decode_without_panic(bytes: Vec<u8>) {
+            let (_, _) = (decode::<VerifyRequest>(&bytes), decode::<VerifyReply>(&bytes));
+        }
+    }
+}

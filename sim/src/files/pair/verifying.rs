@@ -1,0 +1,138 @@
+//! Runs `havre verify` beside a script, and at its end on a copy that was damaged on purpose.
+
+use havre_core::{replication::record::Location, rng::Rng};
+use havre_replication::{
+    files::directories::ReplicatedDirectories,
+    fs::{ITSELF, InodeKind, NewEntry, OpenFor},
+    verify::{
+        CopyDifference, CopyReader as _, CopySide, VerifiedItem,
+        reader::DirectoryReader,
+        walk::{CopyVerifier, VerifyProgress},
+    },
+};
+
+use super::{
+    FileFault, FilePair,
+    node::{FileNode, GEOMETRY},
+    secondary::Secondary,
+};
+use crate::files::tree::ComparedTree;
+
+/// Questions that are asked after each step of a script.
+const QUESTIONS_PER_STEP: usize = 3;
+
+pub(super) struct SimulatedVerification {
+    verifier: CopyVerifier,
+    /// `None` while the pair is not in sync.
+    readers: Option<[DirectoryReader; 2]>,
+    /// Questions that the secondary answers only after the application's next step.
+    late: Vec<(u64, VerifiedItem)>,
+}
+
+impl SimulatedVerification {
+    pub(super) fn new() -> Self {
+        let verifier = CopyVerifier::new(VerifyProgress::default(), GEOMETRY);
+        Self { verifier, readers: None, late: Vec::new() }
+    }
+
+    /// The stream has ended, and perhaps the daemons with it.
+    pub(super) fn interrupt(&mut self) {
+        *self =
+            Self { verifier: CopyVerifier::new(self.verifier.saved(), GEOMETRY), ..Self::new() };
+    }
+
+    /// Goes on with a run, or begins the next one. Returns what is known to differ.
+    pub(super) fn advance(&mut self, nodes: [&FileNode; 2]) -> Vec<CopyDifference> {
+        let readers = || nodes.map(|node| DirectoryReader::new(node.places()));
+        let [primary, secondary] = self.readers.get_or_insert_with(readers);
+        if !self.verifier.is_running() {
+            self.verifier.start(primary.beginning());
+        }
+        for (number, item) in self.late.drain(..) {
+            self.verifier.described(number, CopySide::Secondary, secondary.describe(&item));
+        }
+        for _ in 0..QUESTIONS_PER_STEP {
+            let Some((number, question)) = self.verifier.ask() else { break };
+            let item = question.item;
+            self.verifier.described(number, CopySide::Primary, primary.describe(&item));
+            if question.is_exact {
+                self.verifier.described(number, CopySide::Secondary, secondary.describe(&item));
+            } else {
+                self.late.push((number, item));
+            }
+        }
+        self.verifier.progress().differences()
+    }
+
+    fn whole_run(nodes: [&FileNode; 2]) -> Vec<CopyDifference> {
+        let mut verification = Self::new();
+        loop {
+            let found = verification.advance(nodes);
+            if !verification.verifier.is_running() {
+                return found;
+            }
+        }
+    }
+}
+
+/// Changes one replicated entry in one of the ways in which a disk or a person may.
+fn damage(
+    places: &mut ReplicatedDirectories,
+    place: &Location,
+    rng: &mut Rng,
+) -> std::io::Result<()> {
+    let (dir, name) = places.entry(place)?;
+    let status = dir.status(name)?;
+    match rng.next_u64() % 7 {
+        0 | 1 if status.kind == InodeKind::File => {
+            let offset = rng.next_u64() % (status.size + 1);
+            dir.open(name, OpenFor::Writing)?.write_at(&[0xee], offset)
+        }
+        2 if status.is_linked() && status.kind == InodeKind::File => {
+            // A copy that is equal in everything but its hard links.
+            let (old, own) = (dir.open(name, OpenFor::Reading)?, status.attributes);
+            dir.unlink(name)?;
+            let new = dir.create(name, own.mode)?;
+            new.copy_range(&*old, 0..status.size, 0)?;
+            new.set_owner(ITSELF, Some(own.uid), Some(own.gid))?;
+            havre_replication::fs::set_xattrs(&*new, ITSELF, &old.xattrs(ITSELF)?)
+        }
+        3 => dir.set_xattr(name, b"trusted.damage", b"1"),
+        4 if status.kind == InodeKind::Directory => {
+            dir.open(name, OpenFor::Entries)?.make(b"more", NewEntry::Directory)
+        }
+        5 if name != ITSELF => {
+            havre_replication::files::removal::remove(places, &*dir, name, place).map(drop)
+        }
+        _ => dir.set_owner(name, Some(4_242), None),
+    }
+}
+
+impl FilePair {
+    /// Judges that a verification reports a damage exactly if the trees differ, and that its repair
+    /// makes them equal.
+    pub(super) fn judge_verification(&mut self) {
+        if !self.is_in_sync() || self.fault.is_some() {
+            return;
+        }
+        let read = |node: &FileNode| {
+            ComparedTree::read(&node.places()).expect("it can be read").timeless()
+        };
+        let (good, node) = (read(&self.primary.node), self.secondary.node.clone());
+        let places: Vec<_> = good.places().collect();
+        let place = places[self.rng.next_u64() as usize % places.len()];
+        damage(&mut node.places(), place, &mut self.rng).expect("the disk works");
+        let found = SimulatedVerification::whole_run([&self.primary.node, &node]);
+        match (good.difference(&read(&node)), found.first()) {
+            (Some(what), None) => self.fault = Some(FileFault::NotVerified(what)),
+            (None, Some(found)) => self.fault = Some(FileFault::FalseAlarm(found.clone())),
+            _ => {}
+        }
+        self.primary.go_on_alone();
+        self.secondary = Secondary::new(node);
+        self.secondary.prepare_repair(&found);
+        if !found.is_empty() {
+            self.finish();
+        }
+    }
+}
