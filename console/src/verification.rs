@@ -144,6 +144,7 @@ fn orders(l: Language, module: &str, report: &VerificationReport) -> Markup {
         }
     };
     let may_repair = !report.differences.is_empty() && report.activity != Repairing;
+    let option = if may_repair { " --repair" } else { "" };
     html! {
         @if may_repair { p { (words::what_repair_does(l)) } }
         div.acts {
@@ -155,7 +156,7 @@ fn orders(l: Language, module: &str, report: &VerificationReport) -> Markup {
             }
             @if may_repair { (button(VerifyOrder::Repair, "danger", words::repair(l))) }
         }
-        (command(l, &format!("havre verify -m {module}{}", if may_repair { " --repair" } else { "" })))
+        (command(l, &format!("havre verify -m {module}{option}")))
     }
 }
 

@@ -132,6 +132,20 @@ pub struct ModuleRecord {
     /// Zero in records of earlier releases.
     #[serde(default)]
     pub editions: Editions,
+    #[serde(default)]
+    pub application: ApplicationCondition,
+}
+
+/// What a daemon that finds the application of an earlier one in place may assume of it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ApplicationCondition {
+    /// Its start has ended. Earlier releases always assume that.
+    #[default]
+    Started,
+    /// A start script has failed, and the module has gone on.
+    StartFailed,
+    /// It is being started or stopped, or does not run: nobody knows how far the scripts have come.
+    Changing,
 }
 
 impl ModuleRecord {
@@ -144,6 +158,7 @@ impl ModuleRecord {
             epoch: Epoch(0),
             unflushed: false,
             editions: Editions { own: 0, peer: 0 },
+            application: ApplicationCondition::Started,
         }
     }
 }

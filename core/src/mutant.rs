@@ -140,6 +140,8 @@ mutants! {
     RecentMarksCleared,
     /// A data disk without free space passes for a good one.
     FullDiskNotNoticed,
+    /// A new daemon goes on with an application whose start or stop was under way.
+    ResumesUnfinishedScripts,
     /// A verification believes a mismatch between blocks that were read at different moments.
     FileVerifyTrustsRacyRead,
     /// A verification does not compare hard links.

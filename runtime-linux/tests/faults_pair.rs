@@ -95,7 +95,7 @@ fn a_directory_that_cannot_be_used_is_explained_and_taken_up_when_it_can() {
     site.reaches(0, "db", &[State::Alone]);
     let words = "the other node says: no room for this copy";
     site.says(0, "state", &["ALONE Ready", "problem", words]);
-    site.says(0, "log -m db", &["the application goes on", words]);
+    site.says(0, "log -m db", &["to the other node stopped", words]);
     thread::sleep(Duration::from_secs(3));
     assert!(site.count(1, "log -m db", "no room for this copy") <= 4, "told once");
     site.shell(0, &format!("echo four >{db}/four; sync -f {db}"));

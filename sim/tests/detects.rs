@@ -55,7 +55,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 29] = [
 ];
 
 /// Bugs that need checkers or one lasting fault, unlike random plans, and a scenario for each.
-const BY_SCENARIO: [(Mutant, &str); 19] = [
+const BY_SCENARIO: [(Mutant, &str); 20] = [
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
     (Mutant::PromoteBeforeSettled, "sick/power-cut-in-a-slow-takeover"),
     (Mutant::NewestRunWins, "clones/clone-of-the-primary"),
@@ -74,6 +74,7 @@ const BY_SCENARIO: [(Mutant, &str); 19] = [
     (Mutant::SourceMarksForgotten, "sick/both-lose-power-after-a-young-snapshot"),
     (Mutant::RecentMarksCleared, "regressions/0020-checkpoint-after-a-snapshot"),
     (Mutant::FullDiskNotNoticed, "sick/disk-of-an-idle-secondary-is-full"),
+    (Mutant::ResumesUnfinishedScripts, "regressions/0023-daemon-killed-during-the-scripts"),
     (Mutant::SnapshotNotNoticed, "sick/secondary-restored-from-a-snapshot"),
 ];
 

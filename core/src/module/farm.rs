@@ -29,7 +29,7 @@ mod traffic;
 mod view;
 
 use crate::{
-    effect::{AddressRequest, Effect, ModuleOrder},
+    effect::{AddressRequest, Effect, ModuleOrder, ScriptName},
     event::{Actor, EventKind},
     farm::election::{self, FarmView},
     ids::NodeId,
@@ -58,6 +58,8 @@ const RETRY_PERIOD: std::time::Duration = std::time::Duration::from_secs(5);
 pub enum FarmRecordPurpose {
     /// A step of the sequence under way.
     Step,
+    /// Whether the next daemon may go on with the application.
+    Application,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
@@ -171,11 +173,19 @@ impl FarmModule {
             }
         }
         self.state_changed(now, before, reason, out);
+        let is_started = match self.mode {
+            FarmMode::Up => true,
+            FarmMode::Starting | FarmMode::Restarting | FarmMode::Stopping => false,
+            _ => return,
+        };
+        if let Some(change) = self.runner.application_change(is_started) {
+            self.persist(vec![change], FarmRecordPurpose::Application, out);
+        }
     }
 
     fn booted(&mut self, now: Instant, start: bool, running: bool, out: &mut Out<Effect>) {
-        if running && self.settings.own.is_some() {
-            self.guarded = true;
+        self.guarded = running;
+        if running && self.settings.own.is_some() && self.runner.may_resume(ScriptName::StartBoth) {
             self.application = true;
             self.shares.hold_everything();
             self.transition(now, FarmMode::Rising, StateReason::DaemonRestarted, out);

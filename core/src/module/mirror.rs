@@ -147,6 +147,8 @@ pub enum MirrorRecordPurpose {
     Note,
     /// New editions: no decision depends on them being durable.
     Edition,
+    /// Whether the next daemon may go on with the application.
+    Application,
 }
 
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -398,6 +400,7 @@ impl Mirror {
             }
         }
         self.state_changed(now, before, reason, out);
+        self.note_application(out);
     }
 
     fn quorum_news(
@@ -454,6 +457,7 @@ impl Mirror {
         self.peer.beat = Some(beat);
         self.search.heir = false;
         self.editions_heard(now, out);
+        self.drop_overtaken_order(out);
         match self.mode {
             MirrorMode::Waiting(_) => self.evaluate(now, out),
             MirrorMode::Acquiring { .. } => self.reconsider_acquiring(now, out),

@@ -3,7 +3,7 @@
 
 use crate::{
     effect::{
-        ScriptAction,
+        ApplicationCondition, ScriptAction,
         ScriptName::{
             Poststop, Prestart, StartBoth, StartPrim, StartSec, StartSecond, StopBoth, StopPrim,
             StopSec, StopSecond, Transition,
@@ -62,10 +62,12 @@ pub enum GenerationStart {
     Deferred,
 }
 
+const CHANGING: RecordChange = RecordChange::Application(ApplicationCondition::Changing);
+
 /// STOP to WAIT.
 pub fn start(shape: MirrorProcedureOptions) -> RunningProcedure {
     let mut steps = vec![
-        ProcedureStep::Record(vec![RecordChange::Started(true)]),
+        ProcedureStep::Record(vec![RecordChange::Started(true), CHANGING]),
         ProcedureStep::Script(Transition),
         ProcedureStep::Script(Prestart),
     ];
@@ -100,6 +102,7 @@ pub fn promote(
     let mut changes = before;
     changes.push(if held { RecordChange::Settled } else { RecordChange::Advance(generation) });
     changes.push(RecordChange::WasPrimary(true));
+    changes.push(CHANGING);
     let mut steps = Vec::new();
     let settles = !mutant::active(Mutant::PromoteBeforeSettled);
     if from == State::Second && shape.replicated && shape.on_receipt && settles {
@@ -131,6 +134,7 @@ pub fn promote(
 pub fn offer_data(before: Vec<RecordChange>, generation: Generation) -> RunningProcedure {
     let mut changes = before;
     changes.push(RecordChange::Advance(generation));
+    changes.push(CHANGING);
     let steps = vec![
         ProcedureStep::Commit(generation),
         ProcedureStep::Record(changes),
@@ -141,7 +145,8 @@ pub fn offer_data(before: Vec<RecordChange>, generation: Generation) -> RunningP
 
 /// Stops what a failed start has left, and keeps the data path open for a failback.
 pub fn vacate() -> RunningProcedure {
-    let mut steps = [StopSec, StopPrim, StopBoth].map(ProcedureStep::Script).to_vec();
+    let mut steps = vec![ProcedureStep::AwaitNote];
+    steps.extend([StopSec, StopPrim, StopBoth].map(ProcedureStep::Script));
     steps.push(ProcedureStep::AddressRemove);
     RunningProcedure::new(Goal::Vacated, State::Alone, State::Wait, ScriptAction::Stopwait, steps)
 }
@@ -204,7 +209,7 @@ pub fn stop(
             (Goal::Waiting(reason.clone()), State::Wait, ScriptAction::Stopwait)
         }
     };
-    let mut steps = Vec::new();
+    let mut steps = vec![ProcedureStep::AwaitNote];
     let stops: &[_] = match from {
         State::Alone => &[StopSec, StopPrim, StopBoth],
         State::Prim => &[StopPrim, StopBoth],
@@ -262,7 +267,8 @@ pub fn restart(state: State) -> RunningProcedure {
         State::Alone => &[StopSec, StopPrim, StopBoth, StartBoth, StartPrim, StartSec],
         _ => &[StopSec, StopSecond, StopBoth, StartBoth, StartSecond, StartSec],
     };
-    let steps = scripts.iter().map(|s| ProcedureStep::Script(*s)).collect();
+    let scripts = scripts.iter().map(|s| ProcedureStep::Script(*s));
+    let steps = [ProcedureStep::AwaitNote].into_iter().chain(scripts).collect();
     RunningProcedure::new(Goal::Restarted, state, state, ScriptAction::Start, steps)
 }
 

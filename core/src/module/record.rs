@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::{
-    effect::{Effect, ModuleRecord, Record},
+    effect::{ApplicationCondition, Effect, ModuleRecord, Record},
     generation::{CopyState, Editions, Generation, Lineage},
     ids::{Epoch, ModuleId, OpId},
     machine::Out,
@@ -70,6 +70,7 @@ pub enum RecordChange {
     Editions(Editions),
     /// The peer runs a release without editions, and has forgotten both numbers.
     ForgetEditions,
+    Application(ApplicationCondition),
 }
 
 impl RecordChange {
@@ -108,6 +109,7 @@ impl RecordChange {
                     Editions { own: known.own.max(*own), peer: known.peer.max(*peer) };
             }
             Self::ForgetEditions => record.editions = Editions::default(),
+            Self::Application(condition) => record.application = *condition,
             Self::PeerInSync => lineage.peer_in_sync = true,
             Self::Started(started) => record.started = *started,
             Self::WasPrimary(was) => record.was_primary = *was,

@@ -13,11 +13,15 @@ use super::{
 };
 use crate::{
     checks::ModuleCall,
-    effect::{AddressRequest, Answer, Effect, ModuleOrder, Outcome, ScriptEnd, ScriptName},
+    effect::{
+        AddressRequest, Answer, ApplicationCondition, Effect, ModuleOrder, Outcome, ScriptEnd,
+        ScriptName,
+    },
     event::{Actor, Event, EventKind, ModuleAction},
     ids::{OpId, RequestId},
     image::StaticText,
     machine::Out,
+    mutant::{self, Mutant},
     status::{OrderRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
     time::Instant,
 };
@@ -71,6 +75,8 @@ pub struct ProcedureRunner<P> {
     /// Why the module is in the state that it shows, and since when.
     pub(super) reason: StateReason,
     pub(super) since: Instant,
+    /// What the record says of the application, or is about to.
+    noted: ApplicationCondition,
 }
 
 impl<P: Clone> ProcedureRunner<P> {
@@ -84,6 +90,7 @@ impl<P: Clone> ProcedureRunner<P> {
 
     pub fn new(keeper: RecordWriter<P>, ops: OrderNumbers, now: Instant) -> Self {
         Self {
+            noted: keeper.durable().application,
             keeper,
             ops,
             sequence: None,
@@ -102,6 +109,28 @@ impl<P: Clone> ProcedureRunner<P> {
             reason: StateReason::NotStarted,
             since: now,
         }
+    }
+
+    /// Whether the application that an earlier daemon has left may go on as it is. A failed
+    /// start stays known, under the name of `start`.
+    pub fn may_resume(&mut self, start: ScriptName) -> bool {
+        if self.noted == ApplicationCondition::StartFailed {
+            self.start_failed = Some(start.file_name());
+        }
+        self.noted != ApplicationCondition::Changing
+            || mutant::active(Mutant::ResumesUnfinishedScripts)
+    }
+
+    /// The change that tells the next daemon whether the application's start has ended; `None` if
+    /// the record says so already.
+    pub fn application_change(&mut self, is_started: bool) -> Option<RecordChange> {
+        let condition = match (is_started, self.start_failed) {
+            (true, None) => ApplicationCondition::Started,
+            (true, Some(_)) => ApplicationCondition::StartFailed,
+            (false, _) => ApplicationCondition::Changing,
+        };
+        let is_new = std::mem::replace(&mut self.noted, condition) != condition;
+        is_new.then_some(RecordChange::Application(condition))
     }
 
     /// Whether a sequence is under way that must end first.

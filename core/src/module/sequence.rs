@@ -37,6 +37,8 @@ pub enum ProcedureStep {
     Release,
     /// Kill what scripts left running.
     Kill,
+    /// Wait until it is on record that the application is being stopped, unless the disk is sick.
+    AwaitNote,
     /// Farm: tell the packet filter what it is to do.
     Filter,
     /// Farm: take the packet filter away.
@@ -81,6 +83,8 @@ pub enum Awaited {
     Record,
     /// The quorum has the generation on record.
     Commit,
+    /// The condition of the application is on record.
+    Note,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]

@@ -45,6 +45,8 @@ pub enum Impediment {
     CommitsHeld,
     /// The secondary is gone, and the state disk does not let the primary record that.
     CannotGoOnAlone,
+    /// The secondary is gone, and neither it nor the witness has put that on record.
+    AwaitsWitness,
     /// No heartbeats arrive on the network that carries replication.
     ReplicationNetworkDown { network: String },
     /// A resync has copied nothing for half a minute.
@@ -66,6 +68,7 @@ impl Impediment {
                     hung: true
                 }
                 | Self::CannotGoOnAlone
+                | Self::AwaitsWitness
         )
     }
 }
@@ -88,6 +91,10 @@ impl fmt::Display for Impediment {
             Self::CannotGoOnAlone => f.write_str(
                 "commits are held, because the loss of the secondary cannot be recorded: repair \
                  the disk of the state directory",
+            ),
+            Self::AwaitsWitness => f.write_str(
+                "commits are held, because neither the secondary nor the witness records that \
+                 this node goes on alone: bring the witness back",
             ),
             Self::ReplicationNetworkDown { network } => {
                 write!(f, "the replication network {network} is down: check its cables")

@@ -79,7 +79,10 @@ impl OrderRefusal {
                 format!("{name} is {state} {phase}: only a Ready module can be restarted")
             }
             Self::PrimaryElsewhere(node) => {
-                format!("{name} is already primary on {node}: to move it here, use `swap`")
+                format!(
+                    "{name} is already primary on {node}: to move it here, use `swap`; if its disk \
+                     has failed, give `forcestop` there first"
+                )
             }
             Self::NobodyToFollow(node) => {
                 format!("{name} is not primary on {node}: start it there first")

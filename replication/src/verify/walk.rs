@@ -318,8 +318,8 @@ impl CopyVerifier {
         }
     }
 
-    /// Drops the blocks of a file that are due and lie within `span`, and its exact questions inside
-    /// a difference that is known.
+    /// Drops the blocks of a file that are due and lie within `span`, and its exact questions
+    /// inside a difference that is known.
     fn skip(&mut self, skipped: &Location, span: Range<u64>) {
         let end = span.end - span.end % self.geometry.block_bytes;
         let mut due = std::mem::take(&mut self.progress.due);

@@ -4,7 +4,7 @@
 //! next one takes the sessions over when it serves, or ends them when it does anything else.
 
 use std::{
-    os::fd::AsFd as _,
+    os::fd::{AsFd as _, OwnedFd},
     path::{Path, PathBuf},
 };
 
@@ -111,6 +111,11 @@ pub(super) fn close(settings: &VolumeSettings, directory: &Path, served: bool) {
 /// has seen nothing of the death of an earlier daemon but a pause.
 pub(super) fn all_are_held(settings: &VolumeSettings) -> bool {
     settings.rfs.directories.iter().all(|config| is_held(settings, &config.dir))
+}
+
+/// The directory beneath a mount that a holder keeps.
+pub(super) fn beneath_held(settings: &VolumeSettings, directory: &Path) -> Option<OwnedFd> {
+    Some(connect(settings)?.fetch(directory).ok()??.parts.directory)
 }
 
 /// Ends a mount for a daemon that does not answer: requests of applications fail from now on.

@@ -19,6 +19,7 @@ use rustix::fs::{Mode, OFlags};
 
 use super::{
     fs::{DIRECTORY, open_root},
+    mounting,
     settings::VolumeSettings,
 };
 
@@ -45,6 +46,13 @@ impl ProbedDirectories {
     pub(super) fn of(settings: &VolumeSettings) -> Self {
         let paths = settings.rfs.directories.iter().map(|config| config.dir.clone()).collect();
         Self { paths, access: Mutex::default() }
+    }
+
+    /// The mounts of an earlier daemon are held. Their disks must be proved before this daemon goes
+    /// on with them.
+    pub(super) fn held(&self, settings: &VolumeSettings) {
+        let beneath = |path: &PathBuf| mounting::beneath_held(settings, path).map(Arc::new);
+        *self.access() = ProbeAccess::Beneath(self.paths.iter().map(beneath).collect());
     }
 
     fn access(&self) -> MutexGuard<'_, ProbeAccess> {

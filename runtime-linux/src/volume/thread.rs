@@ -125,6 +125,9 @@ pub fn start(
     let (news, receiver) = mpsc::unbounded_channel();
     let name = format!("havre-{}", settings.module);
     let (module, directories) = (settings.module, Arc::new(ProbedDirectories::of(&settings)));
+    if mounts_outlived {
+        directories.held(&settings);
+    }
     let (own, probed) = (Arc::clone(&waker), Arc::clone(&directories));
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         let (role, labels) =

@@ -153,7 +153,7 @@ pub fn text(event: &Event, names: &EventNames) -> String {
             format!("Reintegration of {copy} ended: {bytes_copied} bytes copied, copies equal")
         }
         EventKind::ReplicationLost { reason } => {
-            format!("Replication to the other node stopped, the application goes on: {reason}")
+            format!("Replication to the other node stopped: {reason}")
         }
         EventKind::SplitBrain { stays: true } => "Split brain recovery: staying alone".to_owned(),
         EventKind::SplitBrain { stays: false } => "Split brain recovery: exiting alone".to_owned(),

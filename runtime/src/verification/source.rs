@@ -47,8 +47,8 @@ const SAVE_PERIOD: Duration = Duration::from_secs(10);
 pub enum VerificationStep {
     /// Puts this body into the stream.
     Ship(Vec<u8>),
-    /// Calls [`SourceVerification::describe_now`] at a moment at which every change of the item that
-    /// has begun is shipped, and ships the result before any other change of it begins.
+    /// Calls [`SourceVerification::describe_now`] at a moment at which every change of the item
+    /// that has begun is shipped, and ships the result before any other change of it begins.
     Exact {
         number: u64,
         item: VerifiedItem,
@@ -169,8 +169,8 @@ impl SourceVerification {
         (rests && self.can_ask()).then_some(self.rest_until)
     }
 
-    /// Reads an exact question on the caller's thread, and returns the body that asks the secondary.
-    /// `None` if the question is no longer open.
+    /// Reads an exact question on the caller's thread, and returns the body that asks the
+    /// secondary. `None` if the question is no longer open.
     pub fn describe_now(&mut self, number: u64) -> Option<Vec<u8>> {
         let question = self.verifier.question(number)?.clone();
         let description = self.node.setup.reader.describe(&question.item);

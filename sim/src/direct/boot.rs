@@ -272,7 +272,8 @@ pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
     {
         saved.checks.insert(MODULE, record);
     }
-    if matches!(machine.os.app, ApplicationState::Orphan | ApplicationState::Runs)
+    // A real daemon sees mounts and the guard's deadline, and not whether the application runs.
+    if (machine.os.app != ApplicationState::Stopped || machine.os.address)
         && let Some(until) = machine.os.guard
     {
         saved.running.insert(MODULE, until);

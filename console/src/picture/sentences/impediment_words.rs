@@ -32,6 +32,7 @@ pub(super) fn of(l: Language, node: &str, impediment: &Impediment) -> (String, S
             (takeover_failed(l, node, error), try_again(l, node))
         }
         Impediment::CopiesDiffer { count } => (copies_differ(l, count), review_differences(l)),
+        Impediment::AwaitsWitness => (awaits_witness(l, node), bring_witness_back(l)),
         Impediment::ResyncStalled => (resync_stalled(l, node), check_resync(l)),
     }
 }
@@ -129,6 +130,18 @@ words! {
         "Corrigez la cause sur {node}, puis testez un basculement."
         "Beheben Sie die Ursache auf {node} und testen Sie dann eine Umschaltung."
         "Corrija la causa en {node} y pruebe después una conmutación.";
+    awaits_witness(node)
+        "{node} cannot save data: its secondary has dropped out, and the witness does not answer."
+        "{node} ne peut rien enregistrer : son secondaire a décroché et le témoin ne répond pas."
+        "{node} kann nichts speichern: Der sekundäre Server ist ausgefallen, und der Zeuge \
+         antwortet nicht."
+        "{node} no puede guardar datos: su secundario ha fallado y el testigo no responde.";
+    bring_witness_back()
+        "Bring the witness back, or repair the disk of the other server."
+        "Rétablissez le témoin, ou réparez le disque de l’autre serveur."
+        "Nehmen Sie den Zeugen wieder in Betrieb, oder reparieren Sie den Datenträger des anderen \
+         Servers."
+        "Restablezca el testigo o repare el disco del otro servidor.";
     copies_differ(count)
         "A verification has found differences between the two copies: {count}."
         "Une vérification a trouvé des différences entre les deux copies : {count}."

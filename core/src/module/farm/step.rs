@@ -143,13 +143,16 @@ impl FarmModule {
         out: &mut Out<Effect>,
     ) {
         let ProcedureRunner { keeper, ops, .. } = &mut self.runner;
-        if keeper.completed(op, outcome == Outcome::Done, ops, out).is_some() {
+        if let Some(purpose) = keeper.completed(op, outcome == Outcome::Done, ops, out) {
             if outcome != Outcome::Done {
                 // A farm keeps no data: what is lost is whether to start it at boot.
                 let text = format!("state directory: {outcome:?}; free space or repair the disk");
                 self.notify(EventKind::Failure(text), out);
             }
-            return self.awaited(now, Awaited::Record, outcome, out);
+            if purpose == FarmRecordPurpose::Step {
+                self.awaited(now, Awaited::Record, outcome, out);
+            }
+            return;
         }
         if self.shares.completed(op) {
             self.stale = true;

@@ -24,7 +24,7 @@ use crate::{
         sequence::{ProcedureStep, RunningProcedure},
     },
     mutant::{self, Mutant},
-    quorum::QuorumInput,
+    quorum::{QuorumInput, policy::PolicyKind},
     status::{Impediment, Phase, ResyncProgress, State, StateReason, StorageTarget, WaitReason},
     storage::StorageHealth,
     time::Instant,
@@ -60,6 +60,7 @@ impl Mirror {
             self.report_health(target, health, out);
         }
         self.act_on_health(now, out);
+        self.go_on_after_note(now, out);
         self.close_without_sick_secondary(now, out);
         self.use_proof(out);
         self.watch_resync(now);
@@ -155,6 +156,7 @@ impl Mirror {
                 let goal = self.stop_goal.clone().unwrap_or(StopGoal::Wait(reason));
                 self.fence_to(now, goal, out);
             }
+            MirrorMode::Resuming { .. } if lost => self.fence(now, out),
             _ if lost && self.peer_can_take_back() => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
@@ -310,9 +312,17 @@ impl Mirror {
         if self.mode == MirrorMode::Stopped {
             return None;
         }
-        if self.awaits_generation()
+        let is_held = self.awaits_generation()
             && self.settings.shape.replicated
-            && now.since(self.orphaned_at) >= self.settings.storage.stall
+            && now.since(self.orphaned_at) >= self.settings.storage.stall;
+        if is_held
+            && self.settings.policy == PolicyKind::Lease
+            && self.is_healthy()
+            && self.proof.is_none()
+        {
+            return Some(Impediment::AwaitsWitness);
+        }
+        if is_held
             && self.storage.impediment_of(StorageTarget::StateDisk).is_some()
             && self.storage.impediment_of(StorageTarget::DataDisk).is_none()
         {

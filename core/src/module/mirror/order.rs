@@ -18,7 +18,7 @@ use crate::{
         sequence::{Awaited, Goal, RunningProcedure},
     },
     quorum,
-    status::{OrderRefusal, State, StateReason, WaitReason},
+    status::{OrderRefusal, Phase, State, StateReason, WaitReason},
     time::Instant,
 };
 
@@ -76,7 +76,7 @@ impl Mirror {
             _ if started && !matches!(self.mode, MirrorMode::Waiting(_)) => {
                 Some(OrderRefusal::StopFirst(state, phase))
             }
-            ModuleOrder::Prim { .. } if self.beat().is_some_and(|b| b.open) => {
+            ModuleOrder::Prim { .. } if self.peer_is_primary() => {
                 Some(OrderRefusal::PrimaryElsewhere(peer()))
             }
             ModuleOrder::Prim { force: false, .. } if copy == CopyState::Inconsistent => {
@@ -89,6 +89,23 @@ impl Mirror {
                 Some(OrderRefusal::NobodyToFollow(peer()))
             }
             _ => None,
+        }
+    }
+
+    /// A primary with a sick disk lets no secondary in, but is primary all the same.
+    fn peer_is_primary(&self) -> bool {
+        self.beat().is_some_and(|beat| beat.open || beat.serving && beat.phase == Phase::Ready)
+    }
+
+    /// A `prim` that was given before the primary was heard must not strike when that one reboots.
+    pub(super) fn drop_overtaken_order(&mut self, out: &mut Out<MirrorAction>) {
+        if matches!(self.search.requested, RequestedRole::Prim { .. })
+            && matches!(self.mode, MirrorMode::Starting | MirrorMode::Waiting(_))
+            && self.peer_is_primary()
+        {
+            self.search.requested = RequestedRole::None;
+            let refusal = OrderRefusal::PrimaryElsewhere(self.settings.peer_name.clone());
+            self.notify(EventKind::Warning(refusal.text(&self.settings.name)), out);
         }
     }
 
@@ -216,6 +233,8 @@ impl Mirror {
         // Stay in WAIT until the checks have looked.
         self.runner.held = self.runner.holds.then_some(WaitReason::Transition);
         self.transition(now, MirrorMode::Starting, StateReason::Start, out);
+        // The first step of the start carries this change.
+        self.runner.application_change(false);
         self.begin(now, procedure::start(self.settings.shape), out);
     }
 

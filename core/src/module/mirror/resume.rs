@@ -1,17 +1,20 @@
 //! Decides whether an application that outlived its daemon may go on.
 //!
 //! If nobody took over meanwhile, the application sees no more than a pause of its files. The
-//! right to run is asked for anew; without it, everything is removed as in fencing.
+//! right to run is asked for anew; without it, everything is removed as in fencing. The same
+//! holds if the daemon ended while scripts started or stopped the application.
 
-use super::{Mirror, MirrorAction, MirrorMode, health::AwaitedProof};
+use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof};
 use crate::{
+    effect::{Outcome, ScriptName},
     event::{Actor, EventKind, ModuleAction},
     generation::{CopyState, Generation, Origin},
     ids::Epoch,
     machine::Out,
-    module::{procedure, runner::ModuleKind},
+    module::{procedure, runner::ModuleKind, sequence::Awaited},
     quorum,
-    status::{State, StateReason},
+    status::{State, StateReason, StorageTarget},
+    storage::StorageHealth,
     time::Instant,
 };
 
@@ -31,7 +34,9 @@ impl Mirror {
         let record = self.runner.keeper.durable();
         let whole = record.lineage.copy == CopyState::Consistent || !self.settings.shape.replicated;
         let entitled = record.started && record.was_primary && whole;
-        let Some(until) = running.filter(|until| entitled && *until > now) else {
+        let Some(until) = running.filter(|until| {
+            entitled && *until > now && self.runner.may_resume(ScriptName::StartPrim)
+        }) else {
             return self.clean(now, out);
         };
         self.application = true;
@@ -43,6 +48,34 @@ impl Mirror {
         let until = until.before(self.settings.timeout / 16);
         self.transition(now, MirrorMode::Resuming { generation: None, until }, reason, out);
         self.evaluate_at = Some((now + self.settings.pulse * DISCOVERY_PULSES).min(until));
+    }
+
+    /// Follows every change of the mode.
+    pub(super) fn note_application(&mut self, out: &mut Out<MirrorAction>) {
+        let is_started = match self.mode {
+            MirrorMode::Primary { .. } => true,
+            MirrorMode::Restarting { .. }
+            | MirrorMode::Returning { .. }
+            | MirrorMode::Fencing { .. }
+            | MirrorMode::Stopping { from: State::Alone | State::Prim, .. } => false,
+            _ => return,
+        };
+        if let Some(change) = self.runner.application_change(is_started) {
+            self.persist(vec![change], MirrorRecordPurpose::Application, out);
+        }
+    }
+
+    /// Whether stop scripts must wait for that note. A daemon cannot start on a sick state disk, so
+    /// nothing waits for one.
+    pub(super) fn awaits_note(&self) -> bool {
+        self.runner.keeper.pending().any(|purpose| *purpose == MirrorRecordPurpose::Application)
+            && self.storage.health_of(StorageTarget::StateDisk) == StorageHealth::Healthy
+    }
+
+    pub(super) fn go_on_after_note(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        if !self.awaits_note() {
+            self.awaited(now, Awaited::Note, Outcome::Done, out);
+        }
     }
 
     /// The peer stayed silent, or the time to resume is over.

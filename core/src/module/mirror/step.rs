@@ -93,6 +93,7 @@ impl ModuleKind for Mirror {
                 out.push(MirrorAction::Quorum(quorum::QuorumInput::CommitSolo(*generation)));
                 Some(Awaited::Commit)
             }
+            ProcedureStep::AwaitNote => self.awaits_note().then_some(Awaited::Note),
             ProcedureStep::Release => {
                 out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
                 self.epoch = None;
@@ -178,6 +179,13 @@ impl ModuleKind for Mirror {
     }
 }
 
+impl MirrorRecordPurpose {
+    /// Whether no decision about roles depends on the change.
+    pub(super) const fn is_aside(&self) -> bool {
+        matches!(self, Self::Edition | Self::Application)
+    }
+}
+
 /// Text for a record that could not be written.
 fn unrecorded(outcome: &Outcome) -> String {
     let error = match outcome {
@@ -248,7 +256,7 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         let ok = outcome == Outcome::Done;
-        if !ok && purpose != MirrorRecordPurpose::Edition {
+        if !ok && !purpose.is_aside() {
             self.notify(EventKind::Failure(unrecorded(&outcome)), out);
         }
         match purpose {
@@ -264,6 +272,7 @@ impl Mirror {
             {
                 self.consented(nonce, out);
             }
+            MirrorRecordPurpose::Application => self.go_on_after_note(now, out),
             MirrorRecordPurpose::Edition if !ok => self.editions_not_noted(now),
             MirrorRecordPurpose::InSync
             | MirrorRecordPurpose::Consent { .. }

@@ -1,8 +1,6 @@
 //! WAIT: looks at both nodes, and chooses a role.
 
-use super::{
-    EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, trouble::PATIENT_PERIOD,
-};
+use super::{EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, trouble::PATIENT_PERIOD};
 use crate::{
     event::Actor,
     machine::Out,
@@ -88,7 +86,7 @@ impl Mirror {
 
     /// Whether a change of the record that matters for decisions is not durable yet.
     pub(super) fn record_changes(&self) -> bool {
-        self.runner.keeper.pending().any(|purpose| *purpose != MirrorRecordPurpose::Edition)
+        self.runner.keeper.pending().any(|purpose| !purpose.is_aside())
     }
 
     /// Whether an immediate new attempt would only fail like the last one.
