@@ -52,7 +52,7 @@ fn passes_every_fault(edits: &[(&str, &str, &str)]) {
     let tried = tried(edits, FAULTS);
     println!("{}", tried.said);
     tried.ends(0, "| pass |");
-    assert_eq!(tried.said.matches(" 0  pass").count(), 5, "{}", tried.said);
+    assert_eq!(tried.said.matches(" 0  pass").count(), 6, "{}", tried.said);
 }
 
 #[test]

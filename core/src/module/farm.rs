@@ -175,7 +175,7 @@ impl FarmModule {
         self.state_changed(now, before, reason, out);
         let is_started = match self.mode {
             FarmMode::Up => true,
-            FarmMode::Starting | FarmMode::Restarting | FarmMode::Stopping => false,
+            FarmMode::Restarting | FarmMode::Stopping => false,
             _ => return,
         };
         if let Some(change) = self.runner.application_change(is_started) {

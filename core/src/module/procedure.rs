@@ -62,7 +62,7 @@ pub enum GenerationStart {
     Deferred,
 }
 
-const CHANGING: RecordChange = RecordChange::Application(ApplicationCondition::Changing);
+pub(super) const CHANGING: RecordChange = RecordChange::Application(ApplicationCondition::Changing);
 
 /// STOP to WAIT.
 pub fn start(shape: MirrorProcedureOptions) -> RunningProcedure {

@@ -101,6 +101,8 @@ impl FarmModule {
         self.runner.held = self.runner.holds.then_some(WaitReason::Transition);
         self.runner.services = None;
         self.transition(now, FarmMode::Starting, StateReason::Start, out);
+        // The first step of the start carries this change.
+        self.runner.application_change(false);
         self.begin(now, procedure::start(), out);
     }
 

@@ -7,7 +7,7 @@ use crate::{
         ScriptName::{Poststop, Prestart, StartBoth, StopBoth, Transition},
     },
     module::{
-        procedure::StopGoal,
+        procedure::{CHANGING, StopGoal},
         record::RecordChange,
         sequence::{Goal, ProcedureStep, RunningProcedure},
     },
@@ -47,7 +47,7 @@ pub(super) fn clean() -> RunningProcedure {
 /// STOP to WAIT.
 pub(super) fn start() -> RunningProcedure {
     let steps = vec![
-        ProcedureStep::Record(vec![RecordChange::Started(true)]),
+        ProcedureStep::Record(vec![RecordChange::Started(true), CHANGING]),
         ProcedureStep::Script(Transition),
         ProcedureStep::Script(Prestart),
     ];
