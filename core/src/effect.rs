@@ -134,6 +134,17 @@ pub struct ModuleRecord {
     pub editions: Editions,
     #[serde(default)]
     pub application: ApplicationCondition,
+    #[serde(default)]
+    pub takeover_failure: TakeoverFailure,
+}
+
+/// What went wrong when this node last became primary. A restart does not repair it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeoverFailure {
+    /// The start script that failed.
+    pub script: Option<String>,
+    /// Why the data path could not be opened.
+    pub data_path: Option<String>,
 }
 
 /// What a daemon that finds the application of an earlier one in place may assume of it.
@@ -159,6 +170,7 @@ impl ModuleRecord {
             unflushed: false,
             editions: Editions { own: 0, peer: 0 },
             application: ApplicationCondition::Started,
+            takeover_failure: TakeoverFailure { script: None, data_path: None },
         }
     }
 }

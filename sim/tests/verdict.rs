@@ -178,3 +178,31 @@ fn the_witness_still_answers_a_secondary_whose_module_was_replaced() {
     pair.run_ms(15_000);
     assert_eq!(said(&pair, B).witness, Some(true));
 }
+
+#[test]
+fn a_start_that_fails_at_a_takeover_is_not_running() {
+    let mut pair = TestCluster::judged(mirror(Policy::Lease), &[]);
+    pair.become_pair();
+    pair.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");
+    pair.play("after = '20s', expect = 'a SECOND Ready, b PRIM Ready'");
+    assert_verdict!(verdict(&pair, &[A, B]), NotRunning, Cause::StartFailed { .. });
+}
+
+#[test]
+fn a_failed_takeover_is_remembered_by_the_next_daemon() {
+    let mut setup = mirror(Policy::Lease);
+    setup.guard.on_start_failure = StartFailure::Failover;
+    let mut pair = TestCluster::judged(setup, &[]);
+    pair.become_pair();
+    pair.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");
+    pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
+    let before = verdict(&pair, &[A, B]);
+    assert_eq!(before.protection, Protection::Unprotected, "{before:?}");
+    pair.play("crash = 'b', back_after = '1s'");
+    pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
+    assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
+    // A person who stops and starts the module has looked at the failure.
+    pair.play("order = 'b', do = 'stop'\nafter = '5s', order = 'b', do = 'start'");
+    pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
+    assert_verdict!(verdict(&pair, &[A, B]), Protected, Cause::PairReady { .. });
+}

@@ -45,11 +45,10 @@ use std::{
 };
 
 use crate::{
-    effect::{Effect, ModuleOrder, Outcome, SourceActivity, VolumeNews},
+    effect::{Effect, ModuleOrder, Outcome, SourceActivity, TakeoverFailure, VolumeNews},
     event::{Actor, EventKind},
     generation::Generation,
     ids::{Epoch, OpId, RequestId},
-    image::StaticText,
     machine::{Out, earliest},
     module::{
         ModuleStart,
@@ -147,7 +146,7 @@ pub enum MirrorRecordPurpose {
     Note,
     /// New editions: no decision depends on them being durable.
     Edition,
-    /// Whether the next daemon may go on with the application.
+    /// What the next daemon must know of the application: no decision here depends on it.
     Application,
 }
 
@@ -220,12 +219,10 @@ pub struct Mirror {
     failback: Option<Failback>,
     /// The stop that is under way ends a failback: the peer is to take over.
     hands_back: bool,
-    /// The start script that failed at the last promotion, until an administrator starts the module
-    /// again.
-    #[serde(deserialize_with = "crate::image::words")]
-    last_failed_start: Option<StaticText>,
-    /// Why the data path could not be opened at the last promotion; kept for as long.
-    failed_takeover: Option<String>,
+    /// Kept until a promotion succeeds, or an administrator stops or starts the module.
+    takeover_failure: TakeoverFailure,
+    /// What the record says of that, or is about to.
+    noted_failure: TakeoverFailure,
     edition: EditionWatch,
 }
 
@@ -280,8 +277,8 @@ impl Mirror {
             deferred: None,
             failback: None,
             hands_back: false,
-            last_failed_start: None,
-            failed_takeover: None,
+            takeover_failure: beginning.saved.record.takeover_failure.clone(),
+            noted_failure: beginning.saved.record.takeover_failure.clone(),
             edition: EditionWatch::default(),
             settings,
         }
@@ -315,6 +312,7 @@ impl Mirror {
     fn settle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.pursue_failback(now, out);
         self.watch_storage(now, out);
+        self.note_takeover_failure(out);
         self.note_editions(now, out);
     }
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::{
-    effect::{ApplicationCondition, Effect, ModuleRecord, Record},
+    effect::{ApplicationCondition, Effect, ModuleRecord, Record, TakeoverFailure},
     generation::{CopyState, Editions, Generation, Lineage},
     ids::{Epoch, ModuleId, OpId},
     machine::Out,
@@ -71,6 +71,7 @@ pub enum RecordChange {
     /// The peer runs a release without editions, and has forgotten both numbers.
     ForgetEditions,
     Application(ApplicationCondition),
+    Takeover(TakeoverFailure),
 }
 
 impl RecordChange {
@@ -110,6 +111,7 @@ impl RecordChange {
             }
             Self::ForgetEditions => record.editions = Editions::default(),
             Self::Application(condition) => record.application = *condition,
+            Self::Takeover(failure) => record.takeover_failure.clone_from(failure),
             Self::PeerInSync => lineage.peer_in_sync = true,
             Self::Started(started) => record.started = *started,
             Self::WasPrimary(was) => record.was_primary = *was,

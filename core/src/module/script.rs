@@ -126,13 +126,20 @@ pub const fn is_start(name: ScriptName) -> bool {
 /// Returns the start script whose failure is shown, after the script `name` has ended. `known`: the
 /// one that was shown before.
 pub fn failed(known: Option<StaticText>, name: ScriptName, ok: bool) -> Option<StaticText> {
-    let ended = name.file_name();
-    match (is_start(name), ok) {
-        (true, false) => Some(ended),
-        (true, true) => known.filter(|known| *known != ended),
-        // A stop script has removed what the failed start left.
-        (false, _) => known.filter(|_| !is_stop(name)),
-    }
+    use ScriptName::{StartBoth, StartPrim, StartSec, StartSecond};
+    let is = |script: ScriptName| known == Some(script.file_name());
+    let is_over = match name {
+        // These stop scripts have removed what their start scripts left.
+        ScriptName::StopSec => is(StartSec),
+        ScriptName::StopSecond => is(StartSecond),
+        ScriptName::StopPrim => is(StartPrim),
+        ScriptName::StopBoth => is(StartBoth) || is(ScriptName::Prestart),
+        // The failure of `start_sec` ends first, so it must not hide another one.
+        StartSec if !ok => return known.or(Some(name.file_name())),
+        _ if !ok && is_start(name) => return Some(name.file_name()),
+        _ => is(name),
+    };
+    known.filter(|_| !is_over)
 }
 
 /// The problem that status shows while a start script has failed and the module goes on.

@@ -75,31 +75,34 @@ impl ProcessTracker {
     }
 
     /// Kills them all and waits for their ends; says how many there were.
+    ///
+    /// A process that waits for a hanging disk ends only with it. Scripts that begin meanwhile,
+    /// such as `stop_prim force`, are left alone.
     pub(super) fn kill(&self) -> io::Result<u32> {
         let begun = Instant::now();
         let mut killed: BTreeSet<i32> = BTreeSet::new();
-        loop {
-            let mut living = self.living()?;
-            // A dying process gives back its memory, and with it the marker, before it has ended.
-            let dying = |pid: &i32| ProcessStatus::read(*pid).is_some_and(|process| !process.ended);
-            living.extend(killed.iter().copied().filter(dying));
-            if living.is_empty() {
-                return Ok(u32::try_from(killed.len()).unwrap_or(u32::MAX));
-            }
-            // Again in every round: a process may have been born while the others were listed.
+        // A process may be born while the others are listed, but not to one that has its signal.
+        while let living = self.living()?
+            && !living.is_subset(&killed)
+            && begun.elapsed() <= DEATH_LIMIT
+        {
             if let Self::Group(path) = self {
                 let _ = fs::write(path.join("cgroup.kill"), "1");
             }
-            for pid in &living {
-                killed.insert(*pid);
-                if let Some(pid) = Pid::from_raw(*pid) {
-                    // It may have ended since it was listed.
-                    let _ = kill_process(pid, Signal::KILL);
-                }
+            for pid in living.iter().copied().filter_map(Pid::from_raw) {
+                // It may have ended since it was listed.
+                let _ = kill_process(pid, Signal::KILL);
             }
+            killed.extend(living);
+        }
+        let count = u32::try_from(killed.len()).unwrap_or(u32::MAX);
+        loop {
+            killed.retain(|pid| ProcessStatus::read(*pid).is_some_and(|process| !process.ended));
             if begun.elapsed() > DEATH_LIMIT {
-                let text = format!("processes {living:?} cannot be killed: look with `ps -l`");
+                let text = format!("processes {killed:?} cannot be killed: look with `ps -l`");
                 return Err(io::Error::other(text));
+            } else if killed.is_empty() {
+                return Ok(count);
             }
             std::thread::sleep(POLL);
         }

@@ -392,3 +392,30 @@ fn a_script_that_cannot_even_start_ends_at_its_limit_and_does_not_run_later() {
     std::thread::sleep(Duration::from_secs(3));
     assert!(!module.root().join("ran").exists());
 }
+
+#[test]
+fn a_kill_that_waits_for_a_frozen_disk_spares_the_scripts_that_follow() {
+    need::root();
+    need::programs(&["mkfs.ext4", "fsfreeze"]);
+    let module = Module::new(
+        "#!/bin/sh\n[ -e ../began ] && exec sleep 0.5\n\
+         (touch ../began; echo data >../disk/file) &\nsleep 0.5\n",
+    );
+    let shell = |line: &str| {
+        let status = Command::new("sh").args(["-ec", line]).current_dir(module.root()).status();
+        assert!(status.is_ok_and(|status| status.success()), "{line}");
+    };
+    shell("truncate -s 16M image; mkfs.ext4 -q image; mkdir disk; mount -o loop image disk");
+    shell("fsfreeze -f disk");
+    let first = module.run(None);
+    let (second, killed) = std::thread::scope(|scope| {
+        let killing = scope.spawn(|| module.scripts.kill());
+        std::thread::sleep(Duration::from_millis(500));
+        let (second, waits) = (module.run(None), !killing.is_finished());
+        shell("fsfreeze -u disk");
+        (second, killing.join().map(|count| waits && count.is_ok()))
+    });
+    shell("umount disk");
+    assert_eq!([first, second], [ScriptEnd::Exited(0), ScriptEnd::Exited(0)]);
+    assert!(killed.is_ok_and(|has_waited| has_waited));
+}

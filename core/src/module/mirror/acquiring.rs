@@ -10,6 +10,7 @@ use crate::{
     ids::Epoch,
     machine::Out,
     module::{
+        decide::RequestedRole,
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::ModuleKind,
@@ -80,7 +81,7 @@ impl Mirror {
         if self.failback.is_some() && from == State::Wait && self.peer_is_available() {
             return self.begin(now, procedure::offer_data(before, generation), out);
         }
-        (self.application, self.failback, self.last_failed_start) = (true, None, None);
+        (self.application, self.failback, self.takeover_failure.script) = (true, None, None);
         let handed = from == State::Second && self.beat().is_some_and(|beat| !beat.serving);
         let generation = (generation, self.plan_generation(generation, &before));
         let sequence = procedure::promote(self.settings.shape, from, before, generation, handed);
@@ -142,6 +143,18 @@ impl Mirror {
             return self.fence(now, out);
         }
         let MirrorMode::Acquiring { from, .. } = self.mode else { return };
+        // The other node may be serving, so the order must not strike when that one goes away. A
+        // new module has nothing to lose while its witness is not set up yet.
+        let is_new = self.runner.keeper.durable().lineage.current.is_none();
+        if matches!(self.search.requested, RequestedRole::Prim { .. })
+            && (matches!(refusal, QuorumRefusal::Held(_))
+                || refusal == QuorumRefusal::NoAnswer && !is_new)
+        {
+            self.search.requested = RequestedRole::None;
+            let text = "`prim` is dropped, because the witness has not granted it: give it again \
+                        once the other node has stopped and the witness answers";
+            self.notify(EventKind::Warning(text.to_owned()), out);
+        }
         let reason = match refusal {
             QuorumRefusal::NoAnswer => WaitReason::NoQuorum,
             QuorumRefusal::PeerServing | QuorumRefusal::PeerLineage => WaitReason::PeerNotReady,
@@ -217,7 +230,7 @@ impl Mirror {
         self.search = RoleSearch::default();
         // What kept this node from following the former primary is over.
         self.forget_trouble();
-        self.failed_takeover = None;
+        self.takeover_failure.data_path = None;
         self.outdated = false;
         self.unfit = false;
         if self.promotion != PromotionStage::StopOrdered {

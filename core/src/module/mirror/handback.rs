@@ -173,6 +173,15 @@ impl Mirror {
         }
     }
 
+    /// Follows every input and every time-out.
+    pub(super) fn note_takeover_failure(&mut self, out: &mut Out<MirrorAction>) {
+        if self.noted_failure != self.takeover_failure {
+            self.noted_failure = self.takeover_failure.clone();
+            let change = RecordChange::Takeover(self.takeover_failure.clone());
+            self.persist(vec![change], MirrorRecordPurpose::Application, out);
+        }
+    }
+
     fn peer_is_started(&self) -> bool {
         self.beat().is_some_and(|beat| beat.state != State::Stop)
     }

@@ -331,7 +331,8 @@ impl Mirror {
         if let Some(found) = self.storage.impediment().or_else(|| self.storage.lack_of_room()) {
             return Some(found);
         }
-        if let Some(error) = self.failed_takeover.clone().filter(|_| self.mode.follows()) {
+        if let Some(error) = self.takeover_failure.data_path.clone().filter(|_| self.mode.follows())
+        {
             return Some(Impediment::TakeoverFailed { error });
         }
         let is_paired = matches!(self.shown(), (State::Prim | State::Second, Phase::Ready));

@@ -166,10 +166,15 @@ impl Mirror {
     ) {
         self.runner.patience = self.runner.patience.filter(|_| self.runner.pending.is_some());
         if matches!(self.mode, MirrorMode::Promoting { .. }) {
-            self.last_failed_start = self.runner.halted;
+            self.takeover_failure.script = self.runner.halted.map(str::to_owned);
         } else if by == Actor::Administrator && order != ModuleOrder::Swap {
-            // Whoever starts or stops the module now has looked at the failure.
-            (self.last_failed_start, self.failed_takeover, self.failback) = (None, None, None);
+            // Whoever starts or stops the module now has looked at the failure, unless that is only
+            // a daemon which is being restarted.
+            let was_started = self.runner.keeper.durable().started;
+            if !(order == ModuleOrder::Shutdown || order == ModuleOrder::Start && was_started) {
+                self.takeover_failure = Default::default();
+            }
+            self.failback = None;
         }
         self.abandon_start();
         match order {

@@ -161,7 +161,7 @@ impl Mirror {
             PreferredPrimary::Last => self.was_primary_at_start,
         };
         self.was_primary_at_start = false;
-        if wants && self.last_failed_start.is_none() && self.failed_takeover.is_none() {
+        if wants && self.takeover_failure == Default::default() {
             self.notify(
                 EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary },
                 out,

@@ -390,7 +390,7 @@ impl Mirror {
             }
             MirrorMode::Promoting { .. } => {
                 if self.promotion.can_retract() {
-                    self.failed_takeover = Some(reason.to_string());
+                    self.takeover_failure.data_path = Some(reason.to_string());
                 }
                 self.retract(now, out);
                 self.undo(now, State::Alone, reason, StateReason::CouldNotBecomePrimary, out);

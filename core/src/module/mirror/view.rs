@@ -139,7 +139,7 @@ impl Mirror {
         let (state, phase) = self.shown();
         let lineage = self.lineage().shown(false);
         let up_to_date = self.up_to_date();
-        let beat = self.beat();
+        let (beat, failed_now) = (self.beat(), self.runner.start_failed.map(str::to_owned));
         ModuleStatus {
             module: self.settings.module,
             name: self.settings.name.clone(),
@@ -175,7 +175,7 @@ impl Mirror {
             starts: 0,
             checks: Default::default(),
             orders: OrderStatus::all(|order| self.refusal(order)),
-            failed_script: self.runner.start_failed.or(self.last_failed_start).map(str::to_owned),
+            failed_script: failed_now.or_else(|| self.takeover_failure.script.clone()),
             safeguards: Some(self.safeguards(now)),
         }
     }
