@@ -95,13 +95,36 @@ fn a_resync_from_the_damaged_copy_keeps_the_good_version() {
     pair.cluster.havre(0, &["verify"]).expect_err("they differ");
     pair.order(0, ModuleOrder::Swap).expect("a switchover");
     pair.wait_for(1, State::Prim, LIMIT).expect("it takes over");
+    let data = directory.path().join("data");
+    let rename = || fs::rename(data.join("db"), data.join("renamed"));
+    pair.wait_until_whole(LIMIT).expect("both serve");
+    pair.cluster.lab().machine(1).enter(rename).expect("it exists");
     for words in [&["stop"][..], &["waitstop"], &["second", "--fullsync"]] {
         pair.cluster.havre(0, words).expect("it is accepted");
     }
     pair.wait_until_whole(LIMIT).expect("both serve");
-    assert!(!is_whole(&pair.disk(0).join("db")));
-    assert!(is_whole(&pair.disk(0).join(".havre/diverged/known-differences/db")));
-    until_said(&pair, 0, &["state"], "1 file(s) of node1 are quarantined");
+    assert!(!is_whole(&pair.disk(0).join("renamed")));
+    let folders = fs::read_dir(pair.disk(0).join(".havre/diverged")).expect("a quarantine");
+    let holds = |folder: &Path| ["db", "renamed"].iter().any(|name| is_whole(&folder.join(name)));
+    assert!(folders.flatten().any(|folder| holds(&folder.path())));
+    until_said(&pair, 0, &["state"], "file(s) of node1 are quarantined");
+}
+
+#[test]
+fn a_repair_quarantines_the_files_beyond_the_limit_of_a_run_too() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut pair = pair_with_files(directory.path());
+    let many = |node: usize, pair: &LaboratoryPair, n| pair.disk(node).join(format!("many/{n}"));
+    (600..1_200).for_each(|n| fs::write(many(0, &pair, n), "good").expect("room"));
+    pair.start_all().expect("both serve");
+    (2..1_200).for_each(|n| rot(&many(1, &pair, n), 0));
+    let said = pair.cluster.havre(0, &["verify"]).expect_err("they differ").to_string();
+    assert!(said.contains("differ in 1000 place(s), and the run has ended at that limit"));
+    pair.cluster.havre(0, &["verify", "--repair"]).expect("it is repaired");
+    let folders = fs::read_dir(pair.disk(1).join(".havre/diverged")).expect("a quarantine");
+    let files = folders.flatten().filter_map(|it| fs::read_dir(it.path().join("many")).ok());
+    assert_eq!(files.flatten().count(), 1_198);
 }
 
 #[test]

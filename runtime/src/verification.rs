@@ -17,8 +17,8 @@ mod target;
 
 pub use self::{
     desk::{VerifyOrder, give_order, report_of},
-    node::VerificationSetup,
+    node::{VerificationSetup, known_results},
     report::{ReportedDifference, VerificationActivity, VerificationReport},
     source::{SourceVerification, VerificationStep},
-    target::{ExactQuestion, KNOWN_FOLDER, OrderedRepair, TargetVerification},
+    target::{ExactQuestion, OrderedRepair, TargetVerification},
 };

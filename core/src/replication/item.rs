@@ -312,7 +312,7 @@ impl ResyncStep {
         Ok(step)
     }
 
-    const fn places(&self) -> [Option<&Location>; 2] {
+    pub const fn places(&self) -> [Option<&Location>; 2] {
         match self {
             Self::Renamed { from, to } | Self::Linked { from, to } => [Some(from), Some(to)],
             Self::List { directory, .. } => [Some(directory), None],

@@ -47,8 +47,6 @@ pub struct FileQuarantine {
     name: Vec<u8>,
     /// The replicated directories to which the quarantine applies.
     roots: BTreeSet<u8>,
-    /// If there are some, it applies to these places and what lies below them only.
-    only: Option<BTreeSet<Location>>,
     replicated: ReplicatedFiles,
     /// Where each file with several hard links was copied to, so that it is copied only once.
     linked: HashMap<FileIdentity, Location>,
@@ -70,22 +68,7 @@ impl FileQuarantine {
     /// `name` is that of the quarantine folder.
     pub fn new(name: &str, roots: BTreeSet<u8>, replicated: ReplicatedFiles) -> Self {
         let (name, linked) = (name.as_bytes().to_vec(), HashMap::new());
-        Self {
-            name,
-            roots,
-            only: None,
-            replicated,
-            linked,
-            files: 0,
-            bytes: 0,
-            written_since_check: 0,
-        }
-    }
-
-    /// Protects these places only, and never stops a resync because the disk fills up later.
-    pub fn of_places(name: &str, only: BTreeSet<Location>, replicated: ReplicatedFiles) -> Self {
-        let roots = only.iter().map(|place| place.root).collect();
-        Self { only: Some(only), ..Self::new(name, roots, replicated) }
+        Self { name, roots, replicated, linked, files: 0, bytes: 0, written_since_check: 0 }
     }
 
     /// How many files this attempt has quarantined.
@@ -121,11 +104,7 @@ impl FileQuarantine {
         places: &mut ReplicatedDirectories,
         place: &Location,
     ) -> io::Result<Option<FileIdentity>> {
-        let is_listed = |only: &BTreeSet<Location>| {
-            let parent = |place: &Location| Some(place.split()?.0);
-            std::iter::successors(Some(place.clone()), parent).any(|it| only.contains(&it))
-        };
-        if !self.roots.contains(&place.root) || !self.only.as_ref().is_none_or(is_listed) {
+        if !self.roots.contains(&place.root) {
             return Ok(None);
         }
         found(places.parent(place).and_then(|(dir, name)| Ok(dir.status(name)?.identity)))
@@ -194,8 +173,7 @@ impl FileQuarantine {
     ) -> io::Result<()> {
         // A small file takes a whole block.
         self.written_since_check += bytes.max(4096);
-        let applies = self.only.is_none() && self.roots.contains(&root);
-        if self.written_since_check < ROOM_CHECK_BYTES || !applies {
+        if self.written_since_check < ROOM_CHECK_BYTES || !self.roots.contains(&root) {
             return Ok(());
         }
         self.written_since_check = 0;

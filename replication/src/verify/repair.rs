@@ -3,9 +3,9 @@
 //!
 //! The copy lacks those files afterwards, so its record must already call it inconsistent.
 
-use std::{collections::BTreeSet, io};
+use std::io;
 
-use havre_core::replication::{item::MarkedItem, quarantine::is_room_short, record::Location};
+use havre_core::replication::{item::MarkedItem, quarantine::is_room_short};
 
 use super::{CopyDifference, DifferenceKind};
 use crate::files::{
@@ -15,7 +15,8 @@ use crate::files::{
     removal::remove,
 };
 
-/// `folder` names the quarantine folder. Returns the differences that stay, each with the reason.
+/// `folder` names the quarantine folder. Returns the differences that were not moved, each with the
+/// reason: the resync's own quarantine meets them, and asks if there is no room.
 ///
 /// Fails, before anything is changed, if the marks cannot be made durable.
 pub fn prepare_repair<'a>(
@@ -47,21 +48,6 @@ pub fn prepare_repair<'a>(
     };
     let failed = |difference| Some((difference, move_away(difference).err()?));
     Ok(differences.iter().filter(moves).filter_map(failed).collect())
-}
-
-/// The places that every other resync quarantines before it overwrites them, because this copy may
-/// have the only good version. A file for which there is no room must not stop the resync.
-pub fn worth_keeping(
-    places: &ReplicatedDirectories,
-    differences: &[CopyDifference],
-) -> BTreeSet<Location> {
-    use DifferenceKind::{Content, OnlyOnSecondary, UnreadableOnPrimary};
-    let mut room = RoomForBoth::default();
-    let kept = differences.iter().filter(|difference| {
-        matches!(difference.kind, Content | OnlyOnSecondary | UnreadableOnPrimary)
-            && room.take(places, difference).unwrap_or(false)
-    });
-    kept.map(|difference| difference.place.clone()).collect()
 }
 
 /// Counts the room that the primary's versions need beside the quarantined ones.

@@ -4,7 +4,7 @@
 //! the tree. A run that is interrupted goes on from that stack.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     ops::Range,
 };
 
@@ -33,7 +33,7 @@ pub struct VerifyProgress {
     due: Vec<VerifyQuestion>,
     found: Vec<CopyDifference>,
     /// What earlier runs found. A differing file may have been renamed since, so only the end of a
-    /// whole run disproves these.
+    /// whole run disproves these: see [`CopyVerifier::names_moved`].
     earlier: Vec<CopyDifference>,
     pub bytes: u64,
     pub entries: u64,
@@ -59,6 +59,11 @@ impl VerifyProgress {
         all
     }
 
+    fn earlier_files(&self) -> BTreeSet<Location> {
+        let places = self.earlier.iter().map(|known| known.place.clone());
+        places.filter(|place| !place.path.is_empty()).collect()
+    }
+
     /// The results without the place at which the run is.
     #[must_use]
     pub fn without_walk(&self) -> Self {
@@ -81,11 +86,16 @@ pub struct CopyVerifier {
     last_number: u64,
     /// For the inode of a linked file on one node: a name of it, and its inode on the other node.
     linked: HashMap<(CopySide, u8, u64), (Location, u64)>,
+    /// The places of earlier differences that this run has not compared.
+    unseen: BTreeSet<Location>,
+    has_moved_names: bool,
 }
 
 impl CopyVerifier {
     pub fn new(progress: VerifyProgress, geometry: FileGeometry) -> Self {
-        Self { geometry, progress, open: BTreeMap::new(), last_number: 0, linked: HashMap::new() }
+        let (open, linked, unseen) = (BTreeMap::new(), HashMap::new(), progress.earlier_files());
+        // Nothing is known of the time before.
+        Self { geometry, progress, open, last_number: 0, linked, unseen, has_moved_names: true }
     }
 
     /// Begins a run, in place of one that is under way.
@@ -93,6 +103,18 @@ impl CopyVerifier {
         self.stop();
         let earlier = self.progress.differences();
         self.progress = VerifyProgress { due, earlier, ..VerifyProgress::default() };
+        (self.unseen, self.has_moved_names) = (self.progress.earlier_files(), false);
+    }
+
+    /// The application has renamed or linked something, so this run may miss a file. It then
+    /// disproves only the earlier differences whose places it has compared.
+    pub const fn names_moved(&mut self) {
+        self.has_moved_names = true;
+    }
+
+    /// A repair has preceded this run, so files that differed may be gone for good.
+    pub fn after_repair(&mut self) {
+        self.unseen.clear();
     }
 
     /// Ends the run early. What is known to differ stays known.
@@ -161,7 +183,9 @@ impl CopyVerifier {
         };
         self.judge(question, own, other);
         if !self.is_running() {
-            self.progress.earlier.clear();
+            let stays =
+                |known: &CopyDifference| self.has_moved_names && self.unseen.contains(&known.place);
+            self.progress.earlier.retain(stays);
             self.stop();
         }
     }
@@ -246,6 +270,7 @@ impl CopyVerifier {
     /// Goes on with what lies in an entry that has the same shape on both nodes.
     fn enter(&mut self, place: &Location, own: &DescribedEntry, other: &DescribedEntry) {
         self.progress.entries += 1;
+        self.unseen.remove(place);
         let item = match own.shape {
             EntryShape::Directory => {
                 Some(VerifiedItem::Listing { directory: place.clone(), after: Vec::new() })
@@ -288,6 +313,10 @@ impl CopyVerifier {
         is_exact: bool,
         sides: [ItemDescription; 2],
     ) {
+        if sides.contains(&ItemDescription::Absent) && self.progress.earlier_files().contains(&file)
+        {
+            self.unseen.insert(file.clone());
+        }
         let block_bytes = self.geometry.block_bytes;
         let blocks = (range.end - range.start).div_ceil(block_bytes) as usize;
         let [(own, own_data), (other, other_data)] = sides.map(|side| match side {

@@ -443,7 +443,9 @@ impl TargetDataPath {
                     self.fixer.step(places, &mut self.table, &step, payload).map_err(|error| {
                         let question = self.ask_for_room(&error);
                         question.unwrap_or_else(|| {
-                            self.disk(&error, format!("resynchronisation: {error}"))
+                            let at =
+                                step.places()[0].map_or(String::new(), |at| format!(" at {at}"));
+                            self.disk(&error, format!("resynchronisation: {error}{at}"))
                         })
                     })?;
                 if let Some(answer) = answer {

@@ -18,6 +18,7 @@ use super::BlockSettings;
 use crate::{
     quarantine::{QuarantineConsent, QuarantineDuty, QuarantineQuestion, QuarantineRecords},
     store,
+    verification::known_results,
 };
 
 /// The folder beside an image that holds the quarantine folders.
@@ -32,6 +33,8 @@ pub(super) struct ImageQuarantine {
     is_split: bool,
     /// It is an initial sync or the primary was forced, and no earlier attempt has dealt with that.
     is_forced: bool,
+    /// A verification has found more differences than it lists, and no attempt has dealt with that.
+    is_damaged: bool,
 }
 
 impl ImageQuarantine {
@@ -48,6 +51,7 @@ impl ImageQuarantine {
             name: keep_aside.unwrap_or(generation).to_string(),
             is_split: keep_aside.is_some_and(|given_up| given_up != generation),
             is_forced: keep_aside == Some(generation) && !is_resumed,
+            is_damaged: known_results(&settings.notes).is_cut_short && !is_resumed,
         }
     }
 
@@ -55,7 +59,9 @@ impl ImageQuarantine {
     /// `has_changes`: it has dirty regions, which the primary never received.
     pub(super) fn is_due(&self, path: &Path, has_changes: bool) -> bool {
         // After a split brain the name is that of the lost generation, which is kept only once.
-        self.is_split && !kept_at(path, &self.name).exists() || self.is_forced && has_changes
+        self.is_split && !kept_at(path, &self.name).exists()
+            || self.is_forced && has_changes
+            || self.is_damaged
     }
 
     /// Renames the images. Fails with a question, before any is renamed, if that would leave too
@@ -75,7 +81,7 @@ impl ImageQuarantine {
         if consent != Some(QuarantineConsent::Discard) {
             images.iter().try_for_each(|path| self.rename(path))?;
         }
-        if self.is_forced {
+        if self.is_forced || self.is_damaged {
             // What a later attempt finds here is partly the primary's data.
             let duty = QuarantineDuty { covers_history: true, ..Default::default() };
             self.records.save_duty(&duty)?;

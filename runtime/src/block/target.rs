@@ -78,7 +78,7 @@ impl BlockTarget {
         let queue = DiskQueue::start(disks, waker)?;
         let setup = verification::setup(settings, Arc::clone(queue.disks()), waker);
         let verification = TargetVerification::new(setup);
-        let news = verification::before_resync(settings, queue.disks(), verification.differences());
+        let news = verification::before_resync(settings, queue.disks());
         Ok(Self {
             machine: ReplicationTarget::new(config, now),
             out: Out::new(),

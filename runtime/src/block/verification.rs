@@ -18,8 +18,10 @@ use super::{
     waker::LoopWaker,
     work::DiskWork,
 };
-use crate::verification::{KNOWN_FOLDER, OrderedRepair, VerificationSetup};
+use crate::verification::{OrderedRepair, VerificationSetup, known_results};
 
+/// The quarantine folder of a resync that is no repair.
+const KNOWN_FOLDER: &str = "known-differences";
 /// Bytes of one read.
 const READ_BYTES: u64 = 1 << 20;
 
@@ -80,14 +82,10 @@ impl CopyReader for ModuleDisks {
 /// Saves the regions that are known to differ, because the resync may overwrite their only good
 /// version, and marks those that an administrator wants repaired. Returns a warning for each region
 /// for which that fails.
-pub(super) fn before_resync(
-    settings: &BlockSettings,
-    disks: &ModuleDisks,
-    known: Vec<CopyDifference>,
-) -> Vec<VolumeNews> {
+pub(super) fn before_resync(settings: &BlockSettings, disks: &ModuleDisks) -> Vec<VolumeNews> {
     let (differences, repair) = match OrderedRepair::take(&settings.notes) {
         Some(OrderedRepair { differences, folder }) => (differences, Some(folder)),
-        None => (known, None),
+        None => (known_results(&settings.notes).differences(), None),
     };
     let failed = |difference: &CopyDifference| {
         let (disk, region) = (difference.place.root, difference.offset? / REGION_BYTES);

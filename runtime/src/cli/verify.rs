@@ -22,6 +22,8 @@ pub(super) const EXAMPLES: &str = "Give it on either node. The run goes on if th
     Exit code 0: the copies are equal, 1: they differ, 2: not known.";
 
 const NOT_KNOWN: u8 = 2;
+/// How long the command waits for a repair whose resync has a problem.
+const STUCK_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 /// Time between two lines of progress, on a terminal and elsewhere.
 const PROGRESS_PERIODS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
@@ -115,7 +117,7 @@ async fn follow(
 ) -> Result<VerificationReport> {
     client.order_verification(name, order).await?;
     let period = PROGRESS_PERIODS[usize::from(!std::io::stderr().is_terminal())];
-    let mut shown_at = Instant::now();
+    let (mut shown_at, mut moved_at) = (Instant::now(), Instant::now());
     loop {
         let report = client.verification(name).await?;
         if !report.is_primary {
@@ -126,6 +128,15 @@ async fn follow(
                 bail!("the run has ended early: `havre log -m {name}` on the primary says why");
             }
             return Ok(report);
+        }
+        let is_repairing = report.activity == VerificationActivity::Repairing;
+        let problem = if is_repairing { client.module_status(name).await?.problem } else { None };
+        match problem {
+            Some(problem) if moved_at.elapsed() >= STUCK_LIMIT => {
+                bail!("the repair goes on when this is resolved: {problem}")
+            }
+            Some(_) => {}
+            None => moved_at = Instant::now(),
         }
         if shown_at.elapsed() >= period {
             shown_at = Instant::now();
@@ -167,7 +178,7 @@ fn text_of(name: &str, report: &VerificationReport) -> String {
         (count, _) => format!(
             "The copies of {name} differ in {count} place(s){}. `havre verify -m {name} --repair` \
              quarantines the secondary's version and copies the primary's. If the secondary's is \
-             the right one, give `havre swap -m {name}` first.",
+             the right one, or a repair has not helped, give `havre swap -m {name}` first.",
             if report.is_cut_short { ", and the run has ended at that limit" } else { "" },
         ),
     });

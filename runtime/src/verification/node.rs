@@ -1,14 +1,16 @@
 //! What both halves of a verification have: threads that read, the record, and the desk.
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Weak},
     task::Waker,
     time::Duration,
 };
 
 use havre_core::effect::VolumeNews;
-use havre_replication::verify::{CopyDifference, CopyReader, ItemDescription, VerifiedItem};
+use havre_replication::verify::{
+    CopyDifference, CopyReader, ItemDescription, VerifiedItem, walk::VerifyProgress,
+};
 
 use super::{
     ReportedDifference, VerificationReport, desk::VerificationDesk, message::VerificationRecord,
@@ -42,10 +44,20 @@ pub(super) struct VerifyingNode {
     told: usize,
 }
 
+/// A record that cannot be read counts as absent, so a run is owed.
+fn stored(folder: &Path) -> VerificationRecord {
+    QuarantineRecords::at(folder).read(RECORD).ok().flatten().unwrap_or_default()
+}
+
+/// What this node has stored of the verifications. While differences are known, this copy may have
+/// the only good version, so a resync must not overwrite it without a quarantine.
+pub fn known_results(folder: &Path) -> VerifyProgress {
+    stored(folder).progress
+}
+
 impl VerifyingNode {
-    /// A record that cannot be read counts as absent, so a run is owed.
     pub(super) fn new(setup: VerificationSetup) -> (Self, VerificationRecord) {
-        let record = QuarantineRecords::at(&setup.folder).read(RECORD).ok().flatten();
+        let record = stored(&setup.folder);
         let node = Self {
             wanted: Arc::default(),
             readers: [(); 2].map(|()| HelperThread::new("havre-verify", setup.waker.clone())),
@@ -55,7 +67,7 @@ impl VerifyingNode {
             setup,
             told: 0,
         };
-        (node, record.unwrap_or_default())
+        (node, record)
     }
 
     /// Describes an item beside the data path.

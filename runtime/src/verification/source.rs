@@ -159,6 +159,11 @@ impl SourceVerification {
         }
     }
 
+    /// The application has renamed something, or made a hard link.
+    pub const fn names_moved(&mut self) {
+        self.verifier.names_moved();
+    }
+
     pub fn next_step(&mut self) -> Option<VerificationStep> {
         self.steps.pop_front()
     }
@@ -239,7 +244,11 @@ impl SourceVerification {
         } else if is_repaired || was_resynced && !differences.is_empty() {
             // Only a whole run shows whether the resync has removed the differences.
             self.repair = None;
-            return self.start(is_repaired);
+            self.start(is_repaired);
+            if is_repaired {
+                self.verifier.after_repair();
+            }
+            return;
         } else if self.verifier.is_running() && self.total.get().is_none() {
             self.count();
         }
@@ -253,8 +262,9 @@ impl SourceVerification {
             differences.iter().any(|found| found.kind == DifferenceKind::UnreadableOnPrimary);
         let refusal = match order {
             VerifyOrder::Stop => {
+                let was_active = self.repair.take().is_some() || self.verifier.is_running();
                 self.verifier.stop();
-                self.end(Some("verification was stopped".to_owned()));
+                self.end(was_active.then(|| "verification was stopped".to_owned()));
                 return Ok(());
             }
             _ if self.repair.is_some() => return Ok(()),

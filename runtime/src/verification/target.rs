@@ -16,8 +16,6 @@ use super::{
 };
 use crate::quarantine::QuarantineRecords;
 
-/// The quarantine folder of a resync that is no repair.
-pub const KNOWN_FOLDER: &str = "known-differences";
 const REPAIR: &str = "verification-repair";
 
 /// It must be answered after all earlier elements are carried out, and before any later one is.
@@ -46,11 +44,6 @@ impl TargetVerification {
         let report = self.node.report(&self.record);
         self.news = self.node.news(report.differences.len(), None).or(self.news.take());
         self.node.desk.publish(report);
-    }
-
-    /// What is known to differ. A resync keeps this copy's version in [`KNOWN_FOLDER`].
-    pub fn differences(&self) -> Vec<CopyDifference> {
-        self.record.progress.differences()
     }
 
     /// Takes the body of an element. Fails if the primary has broken the protocol.

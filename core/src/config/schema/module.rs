@@ -86,8 +86,8 @@ static SERVICE: E = E::new("service", "Describes the module; everything else sta
             ValueKind::Choice(&["stop", "failover", "ignore"]),
             "ignore",
             "What a start script or `prestart` leads to that ends with another code than 0: the \
-             module stops; the other node takes over; or only the log tells it (Havre's own \
-             attribute).",
+             module stops; the other node takes over; or only log and verdict tell it \
+             (Havre's own attribute).",
         )
         .live(),
         A::optional(
@@ -376,7 +376,7 @@ static RFS_ATTRIBUTES: &[A] = &[
     .live(),
     A::optional(
         "verify",
-        ValueKind::Time(TimeUnit::Days, Duration::from_secs(1), Duration::from_hours(8_760)),
+        ValueKind::Time(TimeUnit::Days, Duration::from_hours(24), Duration::from_hours(8_760)),
         "no schedule",
         "Time between two comparisons of the copies in the background (Havre's own attribute).",
     ),

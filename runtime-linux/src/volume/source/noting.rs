@@ -3,6 +3,7 @@
 
 use havre_core::replication::{
     intent::{MarkId, MarkSet},
+    record::ReplicatedChange,
     source::SourceInput,
 };
 use havre_replication::files::operation::FileOperation;
@@ -26,6 +27,14 @@ impl SourceDataPath {
 
     /// After a change was made or has failed, perhaps halfway.
     pub(super) fn note_applied(&mut self, marks: MarkSet, operation: FileOperation<'_>) {
+        use ReplicatedChange::{Link, LinkOpen, Rename};
+        if operation
+            .changes
+            .iter()
+            .any(|it| matches!(it, Rename { .. } | Link { .. } | LinkOpen { .. }))
+        {
+            self.verification.names_moved();
+        }
         for mark in marks.as_slice() {
             if !self.machine.ships()
                 && let Some(item) = self.table.item(*mark)

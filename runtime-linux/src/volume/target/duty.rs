@@ -4,6 +4,7 @@
 //! | reason | directories |
 //! |---|---|
 //! | the control loop says so: initial sync, forced primary, split brain | all |
+//! | a verification has found differences; files may have been renamed since | all |
 //! | the directory is new in the module, or one of its exclusions was removed | that one |
 //! | its label shows that it holds another copy | that one |
 
@@ -14,7 +15,10 @@ use havre_core::{
     replication::quarantine::CopyReplacement, status::KeptAside,
 };
 use havre_replication::files::dirty_set::DirtySet;
-use havre_runtime::quarantine::{QuarantineDuty, QuarantineRecords};
+use havre_runtime::{
+    quarantine::{QuarantineDuty, QuarantineRecords},
+    verification::known_results,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::volume::{
@@ -74,8 +78,10 @@ pub(in crate::volume) fn before_following(
     let pending = saved.as_ref().ok().and_then(Option::as_ref);
     let name = keep_aside.unwrap_or(generation).to_string();
     let mut duty = pending.cloned().unwrap_or(QuarantineDuty { name, ..Default::default() });
+    let is_at_risk =
+        keep_aside.is_some() || !known_results(&settings.state_dir).differences().is_empty();
     // A damaged record was a duty too.
-    let applies_to_all = keep_aside.is_some() && !duty.covers_history || saved.is_err();
+    let applies_to_all = is_at_risk && !duty.covers_history || saved.is_err();
     let (now, mut is_widened) = (scopes(settings), false);
     let before = scope_before(&records, table, &now);
     for scope in &now {

@@ -22,17 +22,15 @@ use havre_replication::files::{
     quarantine::{FileQuarantine, RoomShortage, free_bytes},
     resync::ResyncTarget,
 };
-use havre_replication::verify::repair::worth_keeping;
 use havre_runtime::{
     quarantine::{QuarantineConsent, QuarantineDuty, QuarantineQuestion, QuarantineRecords},
-    verification::KNOWN_FOLDER,
     volume::helper::HelperThread,
 };
 
 use super::{TargetDataPath, duty};
 use crate::{
     volume::{
-        quarantined::{directory_sizes, forget_replicated_files, kept_aside, replicated_files},
+        quarantined::{directory_sizes, kept_aside, replicated_files},
         settings::VolumeSettings,
     },
     waker::Waker,
@@ -205,22 +203,10 @@ impl TargetDataPath {
             let replicated = || replicated_files(&self.settings.state_dir);
             (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
         });
-        let aside = aside.or_else(|| self.quarantine_of_known_differences());
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         self.fixer = ResyncTarget::new(aside, now, self.quarantine.protocol)
             .rewriting(!self.settings.trust.holds());
         self.send_marks();
-    }
-
-    fn quarantine_of_known_differences(&mut self) -> Option<FileQuarantine> {
-        let kept = worth_keeping(self.applier.places(), &self.verification.differences());
-        let state_dir = &self.settings.state_dir;
-        if kept.is_empty() {
-            // A list that stays only spares a file its second quarantine.
-            let _ = forget_replicated_files(state_dir);
-            return None;
-        }
-        Some(FileQuarantine::of_places(KNOWN_FOLDER, kept, replicated_files(state_dir)))
     }
 
     /// If a step failed because the quarantine fills the disk, pauses the resync and says why.

@@ -136,3 +136,35 @@ impl FilePair {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use havre_core::replication::record::RenameMode;
+
+    use super::{super::BEGINNING, *};
+
+    #[test]
+    fn a_run_that_misses_a_renamed_directory_keeps_its_known_difference() {
+        for moment in 1..8 {
+            let nodes = BEGINNING.each_ref().map(FileNode::fork);
+            let file = nodes[1].places().open(&Location::new(0, *b"d/a"), OpenFor::Writing);
+            file.and_then(|file| file.write_at(&[0xee], 0)).expect("it exists");
+            let mut verification = SimulatedVerification::new();
+            let mut steps = 0;
+            for run in 0..2 {
+                while steps == 0 || verification.verifier.is_running() {
+                    let known = verification.advance(nodes.each_ref());
+                    assert!(run == 0 || !known.is_empty(), "forgotten at moment {moment}");
+                    steps += 1;
+                    if run == 1 && steps == moment {
+                        for root in nodes.each_ref().map(|node| node.fs.root()) {
+                            root.rename(b"d", (&*root, b"0"), RenameMode::NoReplace).expect("free");
+                        }
+                        verification.verifier.names_moved();
+                    }
+                }
+                steps = 0;
+            }
+        }
+    }
+}
