@@ -25,7 +25,7 @@ const SEEDS: u64 = 600;
 pub(crate) const KNOWN: [(Mutant, u64); 29] = [
     (Mutant::LeaseOutlivesPromise, 1_003),
     (Mutant::NoBootHold, 1_173),
-    (Mutant::WitnessGrantsBeforeDurable, 1_454),
+    (Mutant::WitnessGrantsBeforeDurable, 1_144),
     (Mutant::WitnessForgetsLeases, 1_040),
     (Mutant::SoloBeforeCommit, 1_035),
     (Mutant::OutdatedMayPromote, 1_518),
@@ -41,7 +41,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 29] = [
     (Mutant::AckBeforeReceipt, 1_008),
     (Mutant::EnlistBeforeFinalPass, 1_000),
     (Mutant::CompleteBarrierWhileOrphaned, 1_518),
-    (Mutant::FenceIgnored, 1_052),
+    (Mutant::FenceIgnored, 1_057),
     (Mutant::CaughtUpTooEarly, 1_002),
     (Mutant::PromoteWithoutDrain, 1_234),
     (Mutant::TargetMarksIgnored, 1_010),
