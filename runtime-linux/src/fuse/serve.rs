@@ -2,6 +2,8 @@
 
 use std::mem::MaybeUninit;
 
+use havre_replication::files::exclusions::HOUSEKEEPING;
+use havre_runtime::storage::PROBE_FILE;
 use rustix::{
     fs::{OFlags, RawDir, SeekFrom, Statx},
     io::Errno,
@@ -195,6 +197,12 @@ impl ServedFiles {
         while let Some(entry) = entries.next() {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
+            // The probe changes every few seconds, which backup programs report as an error.
+            if name == PROBE_FILE.as_bytes()
+                && self.tree.location(node).is_some_and(|place| *place.path == *HOUSEKEEPING)
+            {
+                continue;
+            }
             let fixed = DIRENT_BYTES + if plus { ENTRY_BYTES } else { 0 };
             let whole = (fixed + name.len()).next_multiple_of(8);
             let start = self.out.len();

@@ -64,3 +64,15 @@ fn a_restart_moves_the_change_time_only_of_a_file_that_was_changed_meanwhile() {
         assert!(change_times()[1] > before[1]);
     }
 }
+
+#[test]
+fn the_probe_of_the_disk_is_not_listed_but_a_file_with_its_name_is() {
+    need::root();
+    let pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    let is_listed = |folder: &Path| {
+        fs::write(folder.join("probe"), "").expect("write");
+        fs::read_dir(folder).expect("list").flatten().any(|entry| entry.file_name() == "probe")
+    };
+    assert!(is_listed(&pair.source.dir));
+    assert!(!is_listed(&pair.source.dir.join(".havre")));
+}
