@@ -200,3 +200,13 @@ fn a_secondary_lost_during_a_swap_is_not_lost_again_after_the_swap_back() {
         assert!(![A, B].iter().any(|host| w.news(mark, *host).iter().any(lost)), "{}", w.story());
     }
 }
+
+#[test]
+fn a_shutdown_during_the_start_of_a_switchover_gives_the_role_back() {
+    let mut w = TestCluster::pair(unhurried(Policy::Lease, 1_000));
+    let mark = w.mark();
+    w.play("order = 'a', do = 'swap'");
+    assert!(w.until(Duration::from_secs(10), |w| w.scripts(mark, B, ScriptName::StartPrim) > 0));
+    w.ask(B, Command::Module { module: MODULE, order: ModuleOrder::Shutdown });
+    w.play("after = '1s', expect = 'a ALONE Ready, b STOP', within = '30s'");
+}

@@ -93,3 +93,42 @@ fn a_start_script_that_failed_is_told_of_until_it_was_repeated() {
     w.play("order = 'a', do = 'restart'\n after = '2s', expect = 'a ALONE Ready'");
     assert_eq!(w.status(A).problem, None);
 }
+
+/// Only the stop scripts can end a container or a guest.
+#[test]
+fn stop_scripts_follow_a_forced_stop_and_a_killed_daemon() {
+    for blow in ["order = 'a', do = 'forcestop'", "crash = 'a', back_after = '15s'"] {
+        let mut w = TestCluster::pair(mirror(Policy::Lease));
+        let before = w.scripts(0, A, ScriptName::StopPrim);
+        w.play(blow);
+        w.run_ms(20_000);
+        assert_eq!(w.scripts(0, A, ScriptName::StopPrim), before + 1, "{blow}: {}", w.story());
+    }
+}
+
+#[test]
+fn a_forced_stop_does_not_wait_for_a_stop_script_and_the_next_start_repeats_it() {
+    let mut w = TestCluster::pair(mirror(Policy::Lease));
+    w.play("script = 'a', fault = 'stop hangs', times = 1\norder = 'a', do = 'forcestop'");
+    w.play("expect = 'a STOP NotReady', within = '7s'");
+    let mark = w.mark();
+    w.play("order = 'a', do = 'start'\nexpect = 'a SECOND Ready', within = '30s'");
+    assert_eq!(w.scripts(mark, A, ScriptName::StopPrim), 1, "{}", w.story());
+}
+
+#[test]
+fn neither_prestart_nor_a_second_forced_stop_prevents_a_failback() {
+    let mut setup = mirror(Policy::Lease);
+    setup.guard.on_start_failure = StartFailure::Stop;
+    let mut w = TestCluster::pair(setup);
+    w.play(
+        r#"
+        script = "b", fault = "start hangs", times = 1
+        script = "b", fault = "prestart fails", times = 99
+        order = "a", do = "swap"
+        after = "5s", order = "b", do = "forcestop"
+        after = "1ms", order = "b", do = "forcestop"
+        after = "1s", expect = "a ALONE Ready, b STOP", within = "30s"
+        "#,
+    );
+}

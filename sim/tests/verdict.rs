@@ -186,6 +186,10 @@ fn a_start_that_fails_at_a_takeover_is_not_running() {
     pair.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");
     pair.play("after = '20s', expect = 'a SECOND Ready, b PRIM Ready'");
     assert_verdict!(verdict(&pair, &[A, B]), NotRunning, Cause::StartFailed { .. });
+    pair.play("order = 'b', do = 'swap'\nafter = '20s', expect = 'a PRIM Ready, b SECOND Ready'");
+    assert_eq!(verdict(&pair, &[A, B]).protection, Protection::Unprotected);
+    pair.play("order = 'b', do = 'stop'\nexpect = 'b STOP', within = '15s'");
+    assert_eq!(pair.status(B).failed_script.as_deref(), Some("start_prim"));
 }
 
 #[test]

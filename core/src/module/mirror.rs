@@ -214,12 +214,14 @@ pub struct Mirror {
     stop_goal: Option<StopGoal>,
     /// The stop that is under way is a `forcestop`, or follows a fence.
     leaving_is_forced: bool,
+    /// A stop script of `forcestop` has failed or was killed, so the next start repeats it.
+    is_stop_unfinished: bool,
     promotion: PromotionStage,
     deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
     /// The stop that is under way ends a failback: the peer is to take over.
     hands_back: bool,
-    /// Kept until a promotion succeeds, or an administrator stops or starts the module.
+    /// Kept until a promotion succeeds, or an administrator starts the module again.
     takeover_failure: TakeoverFailure,
     /// What the record says of that, or is about to.
     noted_failure: TakeoverFailure,
@@ -273,6 +275,7 @@ impl Mirror {
             blockable: BTreeMap::new(),
             stop_goal: None,
             leaving_is_forced: false,
+            is_stop_unfinished: false,
             promotion: PromotionStage::None,
             deferred: None,
             failback: None,

@@ -64,13 +64,23 @@ pub enum GenerationStart {
 
 pub(super) const CHANGING: RecordChange = RecordChange::Application(ApplicationCondition::Changing);
 
+/// What distinguishes a start from the usual one.
+#[derive(Debug, Clone, Copy)]
+pub struct StartOptions {
+    /// A forced stop has not let the stop scripts end.
+    pub repeats_stop: bool,
+    /// The node only hands its data over, which no `prestart` may prevent.
+    pub is_failback: bool,
+}
+
 /// STOP to WAIT.
-pub fn start(shape: MirrorProcedureOptions) -> RunningProcedure {
-    let mut steps = vec![
-        ProcedureStep::Record(vec![RecordChange::Started(true), CHANGING]),
-        ProcedureStep::Script(Transition),
-        ProcedureStep::Script(Prestart),
-    ];
+pub fn start(shape: MirrorProcedureOptions, options: StartOptions) -> RunningProcedure {
+    let mut steps = vec![ProcedureStep::Record(vec![RecordChange::Started(true), CHANGING])];
+    if options.repeats_stop {
+        steps.extend([StopPrim, StopBoth].map(ProcedureStep::Force));
+    }
+    steps.push(ProcedureStep::Script(Transition));
+    steps.extend((!options.is_failback).then_some(ProcedureStep::Script(Prestart)));
     if shape.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Prepare));
     }
@@ -233,9 +243,15 @@ pub fn stop(
     RunningProcedure::new(goal, from, to, action, steps)
 }
 
-/// Stops without asking scripts first.
-pub fn force_stop(shape: MirrorProcedureOptions, from: State) -> RunningProcedure {
+/// Stops without asking scripts first. Only the stop scripts can end an application that is not
+/// their descendant, such as a container, so they follow if it `may_run`.
+pub fn force_stop(shape: MirrorProcedureOptions, from: State, may_run: bool) -> RunningProcedure {
     let mut steps = vec![ProcedureStep::Kill, ProcedureStep::AddressRemove];
+    if may_run {
+        steps.extend(shape.replicated.then_some(ProcedureStep::Volume(VolumeRequest::Fence)));
+        steps.push(ProcedureStep::Release);
+        steps.extend([StopPrim, StopBoth].map(ProcedureStep::Force));
+    }
     if shape.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Close { clean: false }));
     }
@@ -244,7 +260,13 @@ pub fn force_stop(shape: MirrorProcedureOptions, from: State) -> RunningProcedur
         ProcedureStep::Script(Poststop),
         ProcedureStep::Record(vec![RecordChange::Started(false)]),
     ]);
-    RunningProcedure::new(Goal::Stopped, from, State::Stop, ScriptAction::Stop, steps)
+    RunningProcedure::new(Goal::Stopped, from, State::Stop, ScriptAction::Stop, steps).hurried()
+}
+
+/// Ends what an earlier daemon may have left of the application, after all that can be killed is.
+pub fn end_leftovers() -> RunningProcedure {
+    let steps = [StopPrim, StopBoth].map(ProcedureStep::Force).to_vec();
+    RunningProcedure::new(Goal::Cleaned, State::Alone, State::Stop, ScriptAction::Stop, steps)
 }
 
 /// What follows an emergency stop: address and application are gone already.

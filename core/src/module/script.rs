@@ -67,7 +67,9 @@ impl ScriptSettings {
             return None;
         }
         let limit = match force {
-            true => Some(self.force_stop_timeout),
+            true => {
+                Some(self.force_stop_timeout.min(sequence.force_limit.unwrap_or(Duration::MAX)))
+            }
             false if is_stop(name) || sequence.action != ScriptAction::Start => {
                 Some(self.nice_stop_timeout)
             }

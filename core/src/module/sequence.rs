@@ -3,7 +3,7 @@
 //! Which steps a transition takes is data, built by [`procedure`](super::procedure); this part
 //! only remembers where it stands and which order it waits for.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use crate::{
     effect::{ScriptAction, ScriptName, VolumeRequest},
@@ -52,6 +52,8 @@ pub enum ProcedureStep {
 /// Where a sequence leads.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Goal {
+    /// What an earlier daemon has left of the application is ended.
+    Cleaned,
     /// From STOP to WAIT.
     Started,
     /// The application runs here.
@@ -97,6 +99,8 @@ pub struct RunningProcedure {
     pub to: State,
     /// Third script argument.
     pub action: ScriptAction,
+    /// Limit of its forced stop scripts, if it is shorter than the configured one.
+    pub force_limit: Option<Duration>,
     steps: VecDeque<ProcedureStep>,
     waiting: Option<(Awaited, ProcedureStep)>,
 }
@@ -109,7 +113,12 @@ impl RunningProcedure {
         action: ScriptAction,
         steps: Vec<ProcedureStep>,
     ) -> Self {
-        Self { goal, from, to, action, steps: steps.into(), waiting: None }
+        Self { goal, from, to, action, force_limit: None, steps: steps.into(), waiting: None }
+    }
+
+    /// Gives its forced stop scripts only the time that it takes to send a signal.
+    pub fn hurried(self) -> Self {
+        Self { force_limit: Some(Duration::from_secs(5)), ..self }
     }
 
     /// Kills what scripts have started, and changes nothing else.

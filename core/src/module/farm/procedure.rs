@@ -114,8 +114,9 @@ pub(super) fn force_stop(from: State) -> RunningProcedure {
         ProcedureStep::Kill,
         ProcedureStep::AddressRemove,
         ProcedureStep::FilterClear,
+        ProcedureStep::Force(StopBoth),
         ProcedureStep::Script(Poststop),
         ProcedureStep::Record(vec![RecordChange::Started(false)]),
     ];
-    RunningProcedure::new(Goal::Stopped, from, State::Stop, ScriptAction::Stop, steps)
+    RunningProcedure::new(Goal::Stopped, from, State::Stop, ScriptAction::Stop, steps).hurried()
 }

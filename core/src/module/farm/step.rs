@@ -231,7 +231,7 @@ impl FarmModule {
                 }
             }
             // Only for mirrors.
-            Goal::Following | Goal::Notice | Goal::Vacated | Goal::Yielded => {}
+            Goal::Cleaned | Goal::Following | Goal::Notice | Goal::Vacated | Goal::Yielded => {}
         }
     }
 }

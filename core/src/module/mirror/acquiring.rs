@@ -81,6 +81,9 @@ impl Mirror {
         if self.failback.is_some() && from == State::Wait && self.peer_is_available() {
             return self.begin(now, procedure::offer_data(before, generation), out);
         }
+        if self.starts_for_failback() && from == State::Wait {
+            return self.stop_to(now, &StopGoal::Stop, true, out);
+        }
         (self.application, self.failback, self.takeover_failure.script) = (true, None, None);
         let handed = from == State::Second && self.beat().is_some_and(|beat| !beat.serving);
         let generation = (generation, self.plan_generation(generation, &before));

@@ -53,7 +53,7 @@ impl Mirror {
         self.prepare_at = now;
         let sequence = match self.directory {
             DirectoryCheck::Usable => procedure::look(),
-            DirectoryCheck::Unreached(_) => procedure::start(self.settings.shape),
+            DirectoryCheck::Unreached(_) => self.start_procedure(),
             DirectoryCheck::Refused(_) | DirectoryCheck::Foreign(_) => procedure::prepare(),
         };
         self.begin(now, sequence, out);

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     event::{Actor, EventKind},
-    generation::{Lineage, Relation, compare},
+    generation::{CopyState, Lineage, Relation, compare},
     machine::Out,
     module::{
         decide::RequestedRole,
@@ -89,7 +89,6 @@ impl Mirror {
         let start_failed = matches!(self.mode, MirrorMode::Promoting { .. })
             && matches!(self.promotion, PromotionStage::Starting | PromotionStage::StopOrdered);
         let link = match self.mode {
-            _ if *then == StopGoal::Shutdown => return false,
             MirrorMode::Returning { .. } if detected => return true,
             MirrorMode::Promoting { .. } if start_failed => None,
             MirrorMode::Primary { link } | MirrorMode::Restarting { link }
@@ -114,6 +113,20 @@ impl Mirror {
         true
     }
 
+    /// A forced stop cannot wait for a failback, so that follows the stop.
+    pub(super) fn owe_failback_if_promoting(&mut self, now: Instant) {
+        let takes_over =
+            matches!(self.mode, MirrorMode::Promoting { from: State::Second | State::Alone });
+        let is_owed = self.settings.shape.replicated && (takes_over || self.failback.is_some());
+        self.failback = is_owed.then_some(Failback { then: StopGoal::Stop, since: now });
+        self.promotion = PromotionStage::None;
+    }
+
+    /// Whether a stopped node is started only to hand its data over.
+    pub(super) fn starts_for_failback(&self) -> bool {
+        self.failback.as_ref().is_some_and(|failback| failback.then == StopGoal::Stop)
+    }
+
     pub(super) fn begin_returning(
         &mut self,
         now: Instant,
@@ -136,7 +149,10 @@ impl Mirror {
         self.beat().is_some_and(|beat| {
             (beat.state, beat.phase) == (State::Wait, Phase::NotReady)
                 && beat.lineage.current.is_some()
-                && compare(own, &beat.lineage) == Relation::LocalNewer
+                && match compare(own, &beat.lineage) {
+                    Relation::Same => beat.lineage.copy == CopyState::Outdated,
+                    relation => relation == Relation::LocalNewer,
+                }
         })
     }
 
@@ -175,6 +191,10 @@ impl Mirror {
 
     /// Follows every input and every time-out.
     pub(super) fn note_takeover_failure(&mut self, out: &mut Out<MirrorAction>) {
+        if matches!(self.mode, MirrorMode::Primary { .. }) {
+            // Under `onstartfailure="ignore"` a node is primary although its start has failed.
+            self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
+        }
         if self.noted_failure != self.takeover_failure {
             self.noted_failure = self.takeover_failure.clone();
             let change = RecordChange::Takeover(self.takeover_failure.clone());

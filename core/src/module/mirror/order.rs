@@ -15,6 +15,7 @@ use crate::{
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::{DeferredRequest, ModuleKind},
+        script,
         sequence::{Awaited, Goal, RunningProcedure},
     },
     quorum,
@@ -145,8 +146,7 @@ impl Mirror {
         }
         let resumes = matches!(self.mode, MirrorMode::Resuming { .. });
         if self.busy() && (order != ModuleOrder::ForceStop || resumes) {
-            let stop = matches!(order, ModuleOrder::Stop | ModuleOrder::StopStart);
-            if stop && self.promotion == PromotionStage::Starting {
+            if script::is_stopped_by(order) && self.promotion == PromotionStage::Starting {
                 self.promotion = PromotionStage::StopOrdered;
             }
             return self.put_off(now, order, by);
@@ -168,13 +168,15 @@ impl Mirror {
         if matches!(self.mode, MirrorMode::Promoting { .. }) {
             self.takeover_failure.script = self.runner.halted.map(str::to_owned);
         } else if by == Actor::Administrator && order != ModuleOrder::Swap {
-            // Whoever starts or stops the module now has looked at the failure, unless that is only
-            // a daemon which is being restarted.
+            // Whoever starts the module now has looked at the failure, unless that is only a daemon
+            // which has been restarted.
             let was_started = self.runner.keeper.durable().started;
-            if !(order == ModuleOrder::Shutdown || order == ModuleOrder::Start && was_started) {
-                self.takeover_failure = Default::default();
+            match order {
+                ModuleOrder::Stop | ModuleOrder::Shutdown | ModuleOrder::ForceStop => {}
+                ModuleOrder::Start if was_started => {}
+                _ => self.takeover_failure = Default::default(),
             }
-            self.failback = None;
+            self.failback = self.failback.take().filter(|_| order == ModuleOrder::ForceStop);
         }
         self.abandon_start();
         match order {
@@ -240,7 +242,13 @@ impl Mirror {
         self.transition(now, MirrorMode::Starting, StateReason::Start, out);
         // The first step of the start carries this change.
         self.runner.application_change(false);
-        self.begin(now, procedure::start(self.settings.shape), out);
+        self.begin(now, self.start_procedure(), out);
+    }
+
+    pub(super) fn start_procedure(&self) -> RunningProcedure {
+        let is_failback = self.starts_for_failback();
+        let repeats_stop = self.is_stop_unfinished && !is_failback;
+        procedure::start(self.settings.shape, procedure::StartOptions { repeats_stop, is_failback })
     }
 
     fn stop_to_stop(
@@ -311,12 +319,12 @@ impl Mirror {
         self.runner.pending = None;
         self.runner.ending = StateReason::StoppedByForce;
         self.runner.later.clear();
+        self.owe_failback_if_promoting(now);
         let from = self.mode.role();
         let mode = MirrorMode::Stopping { parting: None, from };
         self.transition(now, mode, StateReason::ForceStop, out);
         (self.stop_goal, self.leaving_is_forced) = (Some(StopGoal::Stop), true);
-        self.failback = None;
-        self.begin(now, procedure::force_stop(self.settings.shape, from), out);
+        self.begin(now, procedure::force_stop(self.settings.shape, from, self.application), out);
         if let Some(Awaited::Order(kill)) =
             self.runner.sequence.as_ref().and_then(RunningProcedure::awaited)
         {

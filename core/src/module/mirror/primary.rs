@@ -12,7 +12,7 @@ use crate::{
     generation::{CopyState, Generation, Origin, Relation, compare},
     machine::Out,
     module::{
-        decide::{RequestedRole, stays},
+        decide::stays,
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::{DeferredRequest, ModuleKind},
@@ -420,12 +420,8 @@ impl Mirror {
             self.runner.address_held = false;
             self.notify(EventKind::AddressChanged { held: false }, out);
         }
-        if let Some(start) = self.runner.start_after_cleaning.take() {
-            self.transition(now, MirrorMode::Stopped, StateReason::DaemonStarted, out);
-            if start {
-                self.start(now, RequestedRole::None, Actor::Boot, out);
-            }
-            return self.obey_pending(now, out);
+        if self.runner.start_after_cleaning.is_some() {
+            return self.end_leftovers(now, out);
         }
         let from = self.mode.role();
         let goal = self.stop_goal.clone().unwrap_or(StopGoal::Wait(WaitReason::Fenced));

@@ -11,7 +11,7 @@ use crate::{
     generation::{CopyState, Generation, Origin},
     ids::Epoch,
     machine::Out,
-    module::{procedure, runner::ModuleKind, sequence::Awaited},
+    module::{decide::RequestedRole, procedure, runner::ModuleKind, sequence::Awaited},
     quorum,
     status::{State, StateReason, StorageTarget},
     storage::StorageHealth,
@@ -48,6 +48,25 @@ impl Mirror {
         let until = until.before(self.settings.timeout / 16);
         self.transition(now, MirrorMode::Resuming { generation: None, until }, reason, out);
         self.evaluate_at = Some((now + self.settings.pulse * DISCOVERY_PULSES).min(until));
+    }
+
+    /// A container or a guest of a former primary ends only by the stop scripts.
+    pub(super) fn end_leftovers(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let record = self.runner.keeper.durable();
+        if record.started && record.was_primary {
+            return self.begin(now, procedure::end_leftovers(), out);
+        }
+        self.cleaned(now, out);
+        self.obey_pending(now, out);
+    }
+
+    /// Nothing is left of the earlier daemon's run.
+    pub(super) fn cleaned(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let start = self.runner.start_after_cleaning.take();
+        self.transition(now, MirrorMode::Stopped, StateReason::DaemonStarted, out);
+        if start == Some(true) {
+            self.start(now, RequestedRole::None, Actor::Boot, out);
+        }
     }
 
     /// Follows every change of the mode.

@@ -15,6 +15,7 @@ use crate::{
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::{ModuleKind, ProcedureRunner},
+        script,
         script::ScriptSettings,
         sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
     },
@@ -96,7 +97,8 @@ impl ModuleKind for Mirror {
             ProcedureStep::AwaitNote => self.awaits_note().then_some(Awaited::Note),
             ProcedureStep::Release => {
                 out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
-                self.epoch = None;
+                // Every procedure has taken address and data from the application by now.
+                (self.epoch, self.application) = (None, false);
                 None
             }
             _ => None,
@@ -153,6 +155,9 @@ impl ModuleKind for Mirror {
     }
 
     fn script_ended(&mut self, name: ScriptName, ok: bool) {
+        let is_hurried = self.runner.sequence.as_ref().is_some_and(|s| s.force_limit.is_some());
+        self.is_stop_unfinished &= !(ok && name == ScriptName::StopPrim);
+        self.is_stop_unfinished |= !ok && is_hurried && script::is_stop(name);
         if name == ScriptName::StopPrim && matches!(self.mode, MirrorMode::Stopping { .. }) {
             self.application = self.application && !ok;
         }
@@ -313,6 +318,7 @@ impl Mirror {
     ) -> Result<(), Option<String>> {
         match (request, outcome) {
             (VolumeRequest::Close { .. }, outcome) => self.closed(outcome, out),
+            (VolumeRequest::Fence, _) => {}
             (VolumeRequest::Prepare, outcome) => {
                 let changed = self.directory_looked_at(&outcome);
                 if let Outcome::Failed(error) = outcome {
@@ -428,6 +434,7 @@ impl Mirror {
             self.progress = None;
         }
         match goal {
+            Goal::Cleaned => self.cleaned(now, out),
             Goal::Started => {
                 self.stopped_to_wait(now, WaitReason::Transition, out);
                 self.evaluate(now, out);

@@ -64,8 +64,9 @@ impl Mirror {
             | MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
             | MirrorMode::Returning { .. }
-            | MirrorMode::Fencing { .. }
             | MirrorMode::Resuming { .. } => true,
+            // The peer does not wait for the stop scripts that a new daemon calls.
+            MirrorMode::Fencing { .. } => self.runner.sequence.is_none(),
             // What the application wrote last is on its way to the peer until the data path is
             // closed.
             MirrorMode::Stopping { parting, .. } => {
