@@ -22,7 +22,7 @@ const SEEDS: u64 = 600;
 
 /// A seed for each bug: a short run in which it shows. To be looked for anew, as above, when plans
 /// or machines change.
-pub(crate) const KNOWN: [(Mutant, u64); 29] = [
+pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::LeaseOutlivesPromise, 1_003),
     (Mutant::NoBootHold, 1_173),
     (Mutant::WitnessGrantsBeforeDurable, 1_144),
@@ -36,13 +36,12 @@ pub(crate) const KNOWN: [(Mutant, u64); 29] = [
     (Mutant::FenceKeepsAddress, 1_028),
     (Mutant::BackingCountsFromHearing, 1_042),
     (Mutant::HealNotAnnounced, 1_003),
-    (Mutant::MarkNotAwaited, 1_034),
+    (Mutant::MarkNotAwaited, 1_144),
     (Mutant::ClearMarksEarly, 1_002),
-    (Mutant::AckBeforeReceipt, 1_008),
+    (Mutant::AckBeforeReceipt, 1_003),
     (Mutant::EnlistBeforeFinalPass, 1_000),
-    (Mutant::CompleteBarrierWhileOrphaned, 1_518),
     (Mutant::FenceIgnored, 1_057),
-    (Mutant::CaughtUpTooEarly, 1_002),
+    (Mutant::CaughtUpTooEarly, 1_008),
     (Mutant::PromoteWithoutDrain, 1_234),
     (Mutant::TargetMarksIgnored, 1_010),
     (Mutant::VerdictTrustsHalfCopy, 1_001),
@@ -55,7 +54,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 29] = [
 ];
 
 /// Bugs that need checkers or one lasting fault, unlike random plans, and a scenario for each.
-const BY_SCENARIO: [(Mutant, &str); 20] = [
+const BY_SCENARIO: [(Mutant, &str); 21] = [
+    (Mutant::CompleteBarrierWhileOrphaned, "quorum/commits-wait-for-the-witness"),
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
     (Mutant::PromoteBeforeSettled, "sick/power-cut-in-a-slow-takeover"),
     (Mutant::NewestRunWins, "clones/clone-of-the-primary"),
