@@ -64,7 +64,7 @@ fn a_directory_survives_a_sick_node() {
 fn a_block_volume_survives_a_sick_node() {
     need::qemu_iscsi();
     passes_every_fault(&[
-        (CONFIGURATION, "<rfs>", "<rfs type=\"block\">"),
+        (CONFIGURATION, "<rfs", "<rfs type=\"block\""),
         (CONFIGURATION, "onstartfailure=\"stop\"", "onstartfailure=\"failover\""),
         ("try/try.toml", "processes", "volume = \"64M\"\nprocesses"),
         ("try/prepare", "chmod +x", &format!("{ON_DISK}chmod +x")),
