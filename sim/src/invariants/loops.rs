@@ -14,6 +14,8 @@ pub(super) struct LoopsBounded {
     sequel: [Option<RepairSequel>; 2],
     /// When the disk last refused the count.
     refused: [Option<SimTime>; 2],
+    /// The number of the `stopstart` whose start is still to come.
+    unfinished: [Option<u32>; 2],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,6 +53,17 @@ impl Invariant for LoopsBounded {
         };
         let EventKind::ActionCalled { action, by } = &event.kind else { return };
         let index = host.index();
+        let number = match (action, by) {
+            (ModuleAction::StopStart, Actor::Detected(cause)) => Some(cause.count),
+            _ => None,
+        };
+        // A `stopstart` is announced again if a failed disk has turned its stop into a fence.
+        if *action != ModuleAction::Wait
+            && std::mem::replace(&mut self.unfinished[index], number) == number
+            && number.is_some()
+        {
+            return;
+        }
         match by {
             Actor::Retry => self.repairs[index] = 0,
             // The loop guard does not count a failed disk.
