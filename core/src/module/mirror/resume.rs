@@ -1,7 +1,7 @@
 //! Decides whether an application that outlived its daemon may go on.
 //!
 //! If nobody took over meanwhile, the application sees no more than a pause of its files. The
-//! right to run is asked for anew; without it, everything is removed as in fencing. The same
+//! lease is asked for anew; without it, everything is removed as in fencing. The same
 //! holds if the daemon ended while scripts started or stopped the application.
 
 use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof};
