@@ -136,6 +136,17 @@ pub struct ModuleRecord {
     pub application: ApplicationCondition,
     #[serde(default)]
     pub takeover_failure: TakeoverFailure,
+    #[serde(default)]
+    pub unfinished: UnfinishedWork,
+}
+
+/// What a former primary still has to do, also after a restart.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedWork {
+    /// `stop_prim` has not succeeded, so a container or a guest may still run.
+    pub stop: bool,
+    /// The peer waits for the data of a start that was given up.
+    pub failback: bool,
 }
 
 /// What went wrong when this node last became primary. A restart does not repair it.
@@ -171,6 +182,7 @@ impl ModuleRecord {
             editions: Editions { own: 0, peer: 0 },
             application: ApplicationCondition::Started,
             takeover_failure: TakeoverFailure { script: None, data_path: None },
+            unfinished: UnfinishedWork { stop: false, failback: false },
         }
     }
 }

@@ -142,6 +142,8 @@ mutants! {
     FullDiskNotNoticed,
     /// A new daemon goes on with an application whose start or stop was under way.
     ResumesUnfinishedScripts,
+    /// An application counts as stopped although `stop_prim` has not succeeded.
+    FailedStopForgotten,
     /// A verification believes a mismatch between blocks that were read at different moments.
     FileVerifyTrustsRacyRead,
     /// A verification does not compare hard links.

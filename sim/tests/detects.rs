@@ -54,7 +54,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 ];
 
 /// Bugs that need checkers or one lasting fault, unlike random plans, and a scenario for each.
-const BY_SCENARIO: [(Mutant, &str); 21] = [
+const BY_SCENARIO: [(Mutant, &str); 22] = [
     (Mutant::CompleteBarrierWhileOrphaned, "quorum/commits-wait-for-the-witness"),
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
     (Mutant::PromoteBeforeSettled, "sick/power-cut-in-a-slow-takeover"),
@@ -75,6 +75,7 @@ const BY_SCENARIO: [(Mutant, &str); 21] = [
     (Mutant::RecentMarksCleared, "regressions/0020-checkpoint-after-a-snapshot"),
     (Mutant::FullDiskNotNoticed, "sick/disk-of-an-idle-secondary-is-full"),
     (Mutant::ResumesUnfinishedScripts, "regressions/0023-daemon-killed-during-the-scripts"),
+    (Mutant::FailedStopForgotten, "sick/failed-stop-is-repeated"),
     (Mutant::SnapshotNotNoticed, "sick/secondary-restored-from-a-snapshot"),
 ];
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use havre_core::{
     config::module::StartFailure,
     effect::Command,
-    status::{NodeStatus, Phase, WaitReason},
+    status::{Impediment, NodeStatus, Phase, WaitReason},
     verdict::{
         DataChoice, NodeStatement, Protection, STATEMENT_AGE_MAX, Verdict, VerdictAdvice,
         VerdictCause as Cause,
@@ -205,8 +205,27 @@ fn a_failed_takeover_is_remembered_by_the_next_daemon() {
     pair.play("crash = 'b', back_after = '1s'");
     pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
     assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
+    // A restart on the secondary does not run `start_prim`.
+    pair.play("order = 'b', do = 'restart'\nafter = '10s', expect = 'b SECOND Ready'");
+    assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
     // A person who stops and starts the module has looked at the failure.
     pair.play("order = 'b', do = 'stop'\nafter = '5s', order = 'b', do = 'start'");
     pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
     assert_verdict!(verdict(&pair, &[A, B]), Protected, Cause::PairReady { .. });
+}
+
+#[test]
+fn a_pair_is_not_protected_until_a_failed_stop_has_succeeded() {
+    let blows = ["do = 'swap'", "do = 'forcestop'\nafter = '10s', order = 'a', do = 'start'"];
+    for blow in blows {
+        let mut pair = TestCluster::judged(mirror(Policy::Lease), &[]);
+        pair.become_pair();
+        pair.play(&format!("script = 'a', fault = 'stop fails', times = 99\norder = 'a', {blow}"));
+        for then in ["after = '10s', expect = 'primary serves'", "crash = 'a', back_after = '1s'"] {
+            pair.play(then);
+            pair.play("after = '30s', expect = 'a SECOND Ready, b PRIM Ready'");
+            let cause = Cause::Impeded { node: "a".into(), impediment: Impediment::StopFailed };
+            assert_eq!(verdict(&pair, &[A, B]).cause, cause, "{blow}, {then}");
+        }
+    }
 }

@@ -28,6 +28,7 @@ mod edition;
 mod handback;
 mod health;
 mod leaving;
+mod leftovers;
 mod mode;
 mod order;
 mod primary;
@@ -214,17 +215,17 @@ pub struct Mirror {
     stop_goal: Option<StopGoal>,
     /// The stop that is under way is a `forcestop`, or follows a fence.
     leaving_is_forced: bool,
-    /// A stop script of `forcestop` has failed or was killed, so the next start repeats it.
-    is_stop_unfinished: bool,
+    /// `stop_prim` has not succeeded since `start_prim` began; see `leftovers.rs`.
+    is_stop_owed: bool,
     promotion: PromotionStage,
     deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
     /// The stop that is under way ends a failback: the peer is to take over.
     hands_back: bool,
+    /// The daemon is about to end, so a failback that is owed is left to the next one.
+    is_shut_down: bool,
     /// Kept until a promotion succeeds, or an administrator starts the module again.
     takeover_failure: TakeoverFailure,
-    /// What the record says of that, or is about to.
-    noted_failure: TakeoverFailure,
     edition: EditionWatch,
 }
 
@@ -275,13 +276,13 @@ impl Mirror {
             blockable: BTreeMap::new(),
             stop_goal: None,
             leaving_is_forced: false,
-            is_stop_unfinished: false,
+            is_stop_owed: beginning.saved.record.unfinished.stop,
             promotion: PromotionStage::None,
             deferred: None,
-            failback: None,
+            failback: beginning.saved.record.unfinished.failback.then(|| Failback::owed(now)),
             hands_back: false,
+            is_shut_down: false,
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
-            noted_failure: beginning.saved.record.takeover_failure.clone(),
             edition: EditionWatch::default(),
             settings,
         }
@@ -315,7 +316,7 @@ impl Mirror {
     fn settle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.pursue_failback(now, out);
         self.watch_storage(now, out);
-        self.note_takeover_failure(out);
+        self.note_reminders(out);
         self.note_editions(now, out);
     }
 

@@ -67,7 +67,7 @@ pub(super) const CHANGING: RecordChange = RecordChange::Application(ApplicationC
 /// What distinguishes a start from the usual one.
 #[derive(Debug, Clone, Copy)]
 pub struct StartOptions {
-    /// A forced stop has not let the stop scripts end.
+    /// `stop_prim` has not succeeded since the application last ran.
     pub repeats_stop: bool,
     /// The node only hands its data over, which no `prestart` may prevent.
     pub is_failback: bool,
@@ -193,6 +193,12 @@ pub fn follow(
         steps.push(ProcedureStep::Volume(follow));
     }
     RunningProcedure::new(Goal::Following, State::Wait, State::Second, ScriptAction::Start, steps)
+}
+
+/// Calls `stop_prim force` once more, but not for long, because the pair is unprotected meanwhile.
+pub fn after_repeated_stop(mut then: RunningProcedure) -> RunningProcedure {
+    then.insert(ProcedureStep::Force(StopPrim));
+    then.hurried()
 }
 
 /// SECOND again, after the data path was cut and the primary went on.

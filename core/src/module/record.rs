@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::{
-    effect::{ApplicationCondition, Effect, ModuleRecord, Record, TakeoverFailure},
+    effect::{ApplicationCondition, Effect, ModuleRecord, Record, TakeoverFailure, UnfinishedWork},
     generation::{CopyState, Editions, Generation, Lineage},
     ids::{Epoch, ModuleId, OpId},
     machine::Out,
@@ -71,7 +71,6 @@ pub enum RecordChange {
     /// The peer runs a release without editions, and has forgotten both numbers.
     ForgetEditions,
     Application(ApplicationCondition),
-    Takeover(TakeoverFailure),
 }
 
 impl RecordChange {
@@ -111,7 +110,6 @@ impl RecordChange {
             }
             Self::ForgetEditions => record.editions = Editions::default(),
             Self::Application(condition) => record.application = *condition,
-            Self::Takeover(failure) => record.takeover_failure.clone_from(failure),
             Self::PeerInSync => lineage.peer_in_sync = true,
             Self::Started(started) => record.started = *started,
             Self::WasPrimary(was) => record.was_primary = *was,
@@ -134,11 +132,23 @@ pub struct RecordWriter<P> {
     durable: ModuleRecord,
     queue: VecDeque<(Vec<RecordChange>, P)>,
     flight: Option<RecordWrite<P>>,
+    /// Part of every write, so that the next one makes up for one that has failed.
+    reminders: (TakeoverFailure, UnfinishedWork),
 }
 
 impl<P: Clone> RecordWriter<P> {
     pub fn new(module: ModuleId, durable: ModuleRecord) -> Self {
-        Self { module, durable, queue: VecDeque::new(), flight: None }
+        let reminders = (durable.takeover_failure.clone(), durable.unfinished);
+        Self { module, durable, queue: VecDeque::new(), flight: None, reminders }
+    }
+
+    /// Sets what every later write says of these two. Returns whether that is news.
+    pub fn remind(&mut self, failure: &TakeoverFailure, unfinished: UnfinishedWork) -> bool {
+        let is_new = (&self.reminders.0, self.reminders.1) != (failure, unfinished);
+        if is_new {
+            self.reminders = (failure.clone(), unfinished);
+        }
+        is_new
     }
 
     pub fn durable(&self) -> &ModuleRecord {
@@ -192,6 +202,7 @@ impl<P: Clone> RecordWriter<P> {
         for change in &changes {
             change.apply(&mut record);
         }
+        (record.takeover_failure, record.unfinished) = self.reminders.clone();
         let op = ops.take();
         let saved = Record::Module { module: self.module, record: record.clone() };
         out.push(Effect::Persist { op, record: saved }.into());

@@ -55,6 +55,8 @@ pub enum Impediment {
     TakeoverFailed { error: String },
     /// A verification has found that many differences between the copies.
     CopiesDiffer { count: u32 },
+    /// `stop_prim` has not succeeded on this secondary since the application last ran there.
+    StopFailed,
 }
 
 impl Impediment {
@@ -100,6 +102,10 @@ impl fmt::Display for Impediment {
                 write!(f, "the replication network {network} is down: check its cables")
             }
             Self::TakeoverFailed { error } => write!(f, "the last takeover has failed ({error})"),
+            Self::StopFailed => f.write_str(
+                "stop_prim has failed, so the application may still run here: repair the cause, \
+                 then give `havre stopstart`",
+            ),
             Self::CopiesDiffer { count } => {
                 write!(f, "the copies differ in {count} place(s): see `havre verify --status`")
             }

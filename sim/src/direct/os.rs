@@ -59,6 +59,8 @@ pub(super) struct SimulatedSystem {
     /// When the last order about the filter is carried out: they are carried out in sequence.
     pub(super) filter_until: SimTime,
     pub(super) scripts: Vec<RunningScript>,
+    /// A container or a guest would run: only a stop script that succeeds ends it, or a power cut.
+    pub(super) has_guest: bool,
     /// Faults of coming scripts: of which kind, what happens, and how many times.
     pub(super) faults: Vec<(ScriptKind, ScriptFault, u32)>,
     /// How often such a fault struck.
@@ -106,6 +108,7 @@ impl DirectEngine<'_> {
         self.fact(Fact::ScriptBegan(host, name, call.force));
         if name == start {
             self.machines[host.index()].os.app = ApplicationState::Starting;
+            self.machines[host.index()].os.has_guest = true;
             self.fact(Fact::AppRuns(host));
         }
         if name == ScriptName::Prestart {
@@ -127,6 +130,7 @@ impl DirectEngine<'_> {
             // A failed start leaves whatever it had started running.
             os.app = ApplicationState::Runs;
         } else if name == stop && !script.fails {
+            os.has_guest = false;
             self.app_stops(host, "by its stop script");
         }
         if !script.fails {

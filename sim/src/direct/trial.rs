@@ -136,11 +136,14 @@ impl DirectEngine<'_> {
             && self.now > trials.disturbed + WITNESS_NOTICED;
         let verdict = self.verdict_of(&self.plan.setup.nodes());
         let deserved = healed && self.plan.setup.failover && self.holds(Condition::InSync);
-        // A start that has failed counts until somebody starts the module there again.
+        // A start or stop that has failed counts until somebody starts the module there again.
         let failed = matches!(
             verdict.cause,
             VerdictCause::StartFailed { .. }
-                | VerdictCause::Impeded { impediment: Impediment::TakeoverFailed { .. }, .. }
+                | VerdictCause::Impeded {
+                    impediment: Impediment::TakeoverFailed { .. } | Impediment::StopFailed,
+                    ..
+                }
         );
         if deserved && !failed && verdict.protection != Protection::Protected {
             let text = format!("a healed pair is not called protected: {:?}", verdict.cause);
@@ -225,6 +228,11 @@ impl DirectEngine<'_> {
     }
 
     fn try_deaths(&mut self) {
+        let guests = self.machines.iter().filter(|machine| machine.os.has_guest).count();
+        if guests > 1 && self.plan.setup.farm.is_none() {
+            let text = "called protected, but a guest would still run on the former primary";
+            return self.violated(Property::VerdictHolds, text.to_owned());
+        }
         let mut victims = self.plan.setup.daemons();
         let first = self.hash % victims.len() as u64;
         victims.rotate_left(first as usize);

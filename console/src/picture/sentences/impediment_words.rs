@@ -32,6 +32,7 @@ pub(super) fn of(l: Language, node: &str, impediment: &Impediment) -> (String, S
             (takeover_failed(l, node, error), try_again(l, node))
         }
         Impediment::CopiesDiffer { count } => (copies_differ(l, count), review_differences(l)),
+        Impediment::StopFailed => (stop_failed(l, node), repeat_stop(l, node)),
         Impediment::AwaitsWitness => (awaits_witness(l, node), bring_witness_back(l)),
         Impediment::ResyncStalled => (resync_stalled(l, node), check_resync(l)),
     }
@@ -130,6 +131,21 @@ words! {
         "Corrigez la cause sur {node}, puis testez un basculement."
         "Beheben Sie die Ursache auf {node} und testen Sie dann eine Umschaltung."
         "Corrija la causa en {node} y pruebe después una conmutación.";
+    stop_failed(node)
+        "The script stop_prim has failed on {node}, so the application may still run there."
+        "Le script stop_prim a échoué sur {node} ; l’application y tourne peut-être encore."
+        "Das Skript stop_prim ist auf {node} fehlgeschlagen; die Anwendung läuft dort womöglich \
+         noch."
+        "El script stop_prim falló en {node}; puede que la aplicación siga ejecutándose allí.";
+    repeat_stop(node)
+        "Read the log of {node} and repair the cause, then stop and start the module there. The \
+         script must also succeed when the application does not run."
+        "Lisez le journal de {node} et corrigez la cause, puis arrêtez-y et redémarrez-y le \
+         module. Le script doit aussi réussir quand l’application ne tourne pas."
+        "Lesen Sie das Protokoll von {node}, beheben Sie die Ursache, und stoppen und starten Sie \
+         das Modul dort. Das Skript muss auch gelingen, wenn die Anwendung nicht läuft."
+        "Lea el registro de {node} y corrija la causa; luego detenga e inicie el módulo allí. El \
+         script debe terminar bien también cuando la aplicación no se ejecuta.";
     awaits_witness(node)
         "{node} cannot save data: its secondary has dropped out, and the witness does not answer."
         "{node} ne peut rien enregistrer : son secondaire a décroché et le témoin ne répond pas."

@@ -17,6 +17,7 @@ use super::{
     SecondaryProgress, health::RESYNC_STALL,
 };
 use crate::{
+    effect::UnfinishedWork,
     event::{Actor, EventKind},
     generation::{CopyState, Lineage, Relation, compare},
     machine::Out,
@@ -61,6 +62,13 @@ pub(super) struct Failback {
     pub(super) then: StopGoal,
     /// When the failback began.
     since: Instant,
+}
+
+impl Failback {
+    /// One that ends in STOP.
+    pub(super) fn owed(since: Instant) -> Self {
+        Self { then: StopGoal::Stop, since }
+    }
 }
 
 impl Mirror {
@@ -118,7 +126,7 @@ impl Mirror {
         let takes_over =
             matches!(self.mode, MirrorMode::Promoting { from: State::Second | State::Alone });
         let is_owed = self.settings.shape.replicated && (takes_over || self.failback.is_some());
-        self.failback = is_owed.then_some(Failback { then: StopGoal::Stop, since: now });
+        self.failback = is_owed.then(|| Failback::owed(now));
         self.promotion = PromotionStage::None;
     }
 
@@ -168,6 +176,7 @@ impl Mirror {
         let Some(failback) = &self.failback else { return };
         let idle = self.runner.sequence.is_none();
         match self.mode {
+            MirrorMode::Stopped if self.is_shut_down => {}
             MirrorMode::Stopped if idle && self.peer_waits_for_data() && self.can_fail_back() => {
                 self.start(now, RequestedRole::None, Actor::Automatic, out);
             }
@@ -190,15 +199,15 @@ impl Mirror {
     }
 
     /// Follows every input and every time-out.
-    pub(super) fn note_takeover_failure(&mut self, out: &mut Out<MirrorAction>) {
+    pub(super) fn note_reminders(&mut self, out: &mut Out<MirrorAction>) {
         if matches!(self.mode, MirrorMode::Primary { .. }) {
             // Under `onstartfailure="ignore"` a node is primary although its start has failed.
             self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
         }
-        if self.noted_failure != self.takeover_failure {
-            self.noted_failure = self.takeover_failure.clone();
-            let change = RecordChange::Takeover(self.takeover_failure.clone());
-            self.persist(vec![change], MirrorRecordPurpose::Application, out);
+        let unfinished =
+            UnfinishedWork { stop: self.has_leftovers(), failback: self.starts_for_failback() };
+        if self.runner.keeper.remind(&self.takeover_failure, unfinished) {
+            self.persist(Vec::new(), MirrorRecordPurpose::Application, out);
         }
     }
 

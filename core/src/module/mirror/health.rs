@@ -335,6 +335,9 @@ impl Mirror {
         {
             return Some(Impediment::TakeoverFailed { error });
         }
+        if self.has_leftovers() && matches!(self.mode, MirrorMode::Secondary { .. }) {
+            return Some(Impediment::StopFailed);
+        }
         let is_paired = matches!(self.shown(), (State::Prim | State::Second, Phase::Ready));
         let count = self.differences;
         let differing = (is_paired && count > 0).then_some(Impediment::CopiesDiffer { count });

@@ -165,19 +165,29 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         self.runner.patience = self.runner.patience.filter(|_| self.runner.pending.is_some());
+        let was_started = self.runner.keeper.durable().started
+            && self.runner.reason == StateReason::DaemonStarted;
         if matches!(self.mode, MirrorMode::Promoting { .. }) {
             self.takeover_failure.script = self.runner.halted.map(str::to_owned);
-        } else if by == Actor::Administrator && order != ModuleOrder::Swap {
-            // Whoever starts the module now has looked at the failure, unless that is only a daemon
-            // which has been restarted.
-            let was_started = self.runner.keeper.durable().started;
+        } else if by == Actor::Administrator {
             match order {
-                ModuleOrder::Stop | ModuleOrder::Shutdown | ModuleOrder::ForceStop => {}
+                // The daemon has been restarted, and goes on where it was.
                 ModuleOrder::Start if was_started => {}
-                _ => self.takeover_failure = Default::default(),
+                // Whoever starts the module has looked at the failure.
+                ModuleOrder::Start
+                | ModuleOrder::Prim { .. }
+                | ModuleOrder::Second { .. }
+                | ModuleOrder::StopStart => {
+                    (self.takeover_failure, self.failback) = (Default::default(), None);
+                }
+                ModuleOrder::Stop => self.failback = None,
+                ModuleOrder::Shutdown => {
+                    self.failback = self.failback.take().filter(|f| f.then == StopGoal::Stop);
+                }
+                _ => {}
             }
-            self.failback = self.failback.take().filter(|_| order == ModuleOrder::ForceStop);
         }
+        self.is_shut_down = order == ModuleOrder::Shutdown;
         self.abandon_start();
         match order {
             ModuleOrder::Start => self.start(now, RequestedRole::None, by, out),
@@ -247,7 +257,7 @@ impl Mirror {
 
     pub(super) fn start_procedure(&self) -> RunningProcedure {
         let is_failback = self.starts_for_failback();
-        let repeats_stop = self.is_stop_unfinished && !is_failback;
+        let repeats_stop = self.has_leftovers() && !is_failback;
         procedure::start(self.settings.shape, procedure::StartOptions { repeats_stop, is_failback })
     }
 
@@ -324,7 +334,8 @@ impl Mirror {
         let mode = MirrorMode::Stopping { parting: None, from };
         self.transition(now, mode, StateReason::ForceStop, out);
         (self.stop_goal, self.leaving_is_forced) = (Some(StopGoal::Stop), true);
-        self.begin(now, procedure::force_stop(self.settings.shape, from, self.application), out);
+        let may_run = self.application || self.has_leftovers();
+        self.begin(now, procedure::force_stop(self.settings.shape, from, may_run), out);
         if let Some(Awaited::Order(kill)) =
             self.runner.sequence.as_ref().and_then(RunningProcedure::awaited)
         {

@@ -32,6 +32,11 @@ impl Mirror {
     ) {
         self.runner.start_after_cleaning = Some(start);
         let record = self.runner.keeper.durable();
+        self.is_stop_owed |= record.started && record.was_primary;
+        if start && !record.started {
+            // `boot="on"` starts the module like an administrator.
+            self.failback = None;
+        }
         let whole = record.lineage.copy == CopyState::Consistent || !self.settings.shape.replicated;
         let entitled = record.started && record.was_primary && whole;
         let Some(until) = running.filter(|until| {
@@ -48,16 +53,6 @@ impl Mirror {
         let until = until.before(self.settings.timeout / 16);
         self.transition(now, MirrorMode::Resuming { generation: None, until }, reason, out);
         self.evaluate_at = Some((now + self.settings.pulse * DISCOVERY_PULSES).min(until));
-    }
-
-    /// A container or a guest of a former primary ends only by the stop scripts.
-    pub(super) fn end_leftovers(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let record = self.runner.keeper.durable();
-        if record.started && record.was_primary {
-            return self.begin(now, procedure::end_leftovers(), out);
-        }
-        self.cleaned(now, out);
-        self.obey_pending(now, out);
     }
 
     /// Nothing is left of the earlier daemon's run.

@@ -42,7 +42,11 @@ impl Mirror {
         self.edition.compares_all = full;
         self.notify(EventKind::ResyncStarted { target: true, full }, out);
         let source = self.settings.peer;
-        let sequence = procedure::follow(self.settings.shape, source, generation, keep_aside, full);
+        let mut sequence =
+            procedure::follow(self.settings.shape, source, generation, keep_aside, full);
+        if self.has_leftovers() {
+            sequence = procedure::after_repeated_stop(sequence);
+        }
         self.begin(now, sequence, out);
     }
 

@@ -15,7 +15,6 @@ use crate::{
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::{ModuleKind, ProcedureRunner},
-        script,
         script::ScriptSettings,
         sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
     },
@@ -154,10 +153,14 @@ impl ModuleKind for Mirror {
         false
     }
 
+    fn script_begins(&mut self, name: ScriptName) {
+        self.is_stop_owed |= name == ScriptName::StartPrim;
+    }
+
     fn script_ended(&mut self, name: ScriptName, ok: bool) {
-        let is_hurried = self.runner.sequence.as_ref().is_some_and(|s| s.force_limit.is_some());
-        self.is_stop_unfinished &= !(ok && name == ScriptName::StopPrim);
-        self.is_stop_unfinished |= !ok && is_hurried && script::is_stop(name);
+        // A restart may stop only some of the services.
+        let is_restart = matches!(self.mode, MirrorMode::Restarting { .. });
+        self.is_stop_owed &= !(ok && name == ScriptName::StopPrim && !is_restart);
         if name == ScriptName::StopPrim && matches!(self.mode, MirrorMode::Stopping { .. }) {
             self.application = self.application && !ok;
         }
