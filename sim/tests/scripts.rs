@@ -132,3 +132,30 @@ fn neither_prestart_nor_a_second_forced_stop_prevents_a_failback() {
         "#,
     );
 }
+
+#[test]
+fn a_node_that_cannot_start_the_application_hands_its_data_over() {
+    let away = "power_cut = 'a', back_after = '60s'\nafter = '10s', expect = 'b ALONE Ready'";
+    let retry = "script = 'b', fault = 'start fails', times = 1\n\
+                 power_cut = 'a', back_after = '60s'\nafter = '15s', expect = 'b STOP'\n\
+                 script = 'b', fault = 'start hangs'\norder = 'b', do = 'start'";
+    let stories = [
+        format!(
+            "{away}\norder = 'b', do = 'stop'\nscript = 'b', fault = 'prestart fails', times = 9\n\
+             after = '5s', order = 'b', do = 'start'"
+        ),
+        format!("{retry}\nafter = '10s', order = 'b', do = 'forcestop'"),
+        "script = 'b', fault = 'start hangs'\norder = 'a', do = 'swap'\n\
+         after = '5s', order = 'b', do = 'forcestop'\nafter = '100ms', order = 'b', do = 'stop'"
+            .to_owned(),
+    ];
+    for policy in [StartFailure::Stop, StartFailure::Failover] {
+        for story in &stories[..if policy == StartFailure::Stop { 3 } else { 1 }] {
+            let mut setup = mirror(Policy::Lease);
+            setup.guard.on_start_failure = policy;
+            let mut w = TestCluster::pair(setup);
+            w.play(story);
+            w.play("after = '1s', expect = 'a ALONE Ready, b STOP', within = '90s'");
+        }
+    }
+}

@@ -293,6 +293,7 @@ impl Mirror {
             MirrorInput::Booted { start, running } => self.booted(now, start, running, out),
             MirrorInput::Started => {
                 if self.mode == MirrorMode::Stopped {
+                    self.start_anew(&Actor::Boot);
                     self.start(now, RequestedRole::None, Actor::Boot, out);
                 }
             }

@@ -17,7 +17,7 @@ use super::{
     SecondaryProgress, health::RESYNC_STALL,
 };
 use crate::{
-    effect::UnfinishedWork,
+    effect::{ScriptName, UnfinishedWork},
     event::{Actor, EventKind},
     generation::{CopyState, Lineage, Relation, compare},
     machine::Out,
@@ -98,6 +98,16 @@ impl Mirror {
             && matches!(self.promotion, PromotionStage::Starting | PromotionStage::StopOrdered);
         let link = match self.mode {
             MirrorMode::Returning { .. } if detected => return true,
+            // The stop follows the failback, without which no node could run the application.
+            MirrorMode::Returning { .. } if *then == StopGoal::Stop => {
+                self.failback = Some(Failback::owed(now));
+                return true;
+            }
+            // `prestart` has failed, so the data path is not open yet.
+            MirrorMode::Starting if detected && *then == StopGoal::Stop => {
+                self.failback = self.settings.shape.replicated.then(|| Failback::owed(now));
+                return false;
+            }
             MirrorMode::Promoting { .. } if start_failed => None,
             MirrorMode::Primary { link } | MirrorMode::Restarting { link }
                 if link != SecondaryProgress::InSync
@@ -110,7 +120,7 @@ impl Mirror {
         };
         let failback = Failback { then: then.clone(), since: now };
         if !self.can_fail_back() {
-            let owed = start_failed && detected && *then == StopGoal::Stop;
+            let owed = start_failed && *then == StopGoal::Stop;
             self.failback = owed.then_some(failback);
             return false;
         }
@@ -123,8 +133,10 @@ impl Mirror {
 
     /// A forced stop cannot wait for a failback, so that follows the stop.
     pub(super) fn owe_failback_if_promoting(&mut self, now: Instant) {
-        let takes_over =
-            matches!(self.mode, MirrorMode::Promoting { from: State::Second | State::Alone });
+        let takes_over = match self.mode {
+            MirrorMode::Starting => self.runner.is_in(ScriptName::Prestart),
+            _ => matches!(self.mode, MirrorMode::Promoting { .. }),
+        };
         let is_owed = self.settings.shape.replicated && (takes_over || self.failback.is_some());
         self.failback = is_owed.then(|| Failback::owed(now));
         self.promotion = PromotionStage::None;
@@ -158,7 +170,9 @@ impl Mirror {
             (beat.state, beat.phase) == (State::Wait, Phase::NotReady)
                 && beat.lineage.current.is_some()
                 && match compare(own, &beat.lineage) {
-                    Relation::Same => beat.lineage.copy == CopyState::Outdated,
+                    Relation::Same => {
+                        own.copy == CopyState::Consistent && beat.lineage.copy != own.copy
+                    }
                     relation => relation == Relation::LocalNewer,
                 }
         })

@@ -167,25 +167,23 @@ impl Mirror {
         self.runner.patience = self.runner.patience.filter(|_| self.runner.pending.is_some());
         let was_started = self.runner.keeper.durable().started
             && self.runner.reason == StateReason::DaemonStarted;
-        if matches!(self.mode, MirrorMode::Promoting { .. }) {
+        let is_promoting = matches!(self.mode, MirrorMode::Promoting { .. });
+        if is_promoting {
             self.takeover_failure.script = self.runner.halted.map(str::to_owned);
-        } else if by == Actor::Administrator {
-            match order {
-                // The daemon has been restarted, and goes on where it was.
-                ModuleOrder::Start if was_started => {}
-                // Whoever starts the module has looked at the failure.
-                ModuleOrder::Start
-                | ModuleOrder::Prim { .. }
-                | ModuleOrder::Second { .. }
-                | ModuleOrder::StopStart => {
-                    (self.takeover_failure, self.failback) = (Default::default(), None);
-                }
-                ModuleOrder::Stop => self.failback = None,
-                ModuleOrder::Shutdown => {
-                    self.failback = self.failback.take().filter(|f| f.then == StopGoal::Stop);
-                }
-                _ => {}
+        }
+        match order {
+            // The daemon has been restarted, and goes on where it was.
+            ModuleOrder::Start if was_started && by == Actor::Administrator => {}
+            ModuleOrder::Start | ModuleOrder::Prim { .. } | ModuleOrder::Second { .. } => {
+                self.start_anew(&by);
             }
+            ModuleOrder::StopStart if by == Actor::Administrator && !is_promoting => {
+                self.start_anew(&by);
+            }
+            ModuleOrder::Shutdown => {
+                self.failback = self.failback.take().filter(|f| f.then == StopGoal::Stop);
+            }
+            _ => {}
         }
         self.is_shut_down = order == ModuleOrder::Shutdown;
         self.abandon_start();
@@ -219,6 +217,15 @@ impl Mirror {
             },
             // Refused above: a mirror has nothing to share.
             ModuleOrder::Drain { .. } | ModuleOrder::Undrain => {}
+        }
+    }
+
+    /// The application is tried again, in place of a failback. An administrator who orders that has
+    /// looked at the failure.
+    pub(super) fn start_anew(&mut self, by: &Actor) {
+        self.failback = None;
+        if *by == Actor::Administrator {
+            self.takeover_failure = Default::default();
         }
     }
 

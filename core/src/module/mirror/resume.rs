@@ -34,7 +34,7 @@ impl Mirror {
         let record = self.runner.keeper.durable();
         self.is_stop_owed |= record.started && record.was_primary;
         if start && !record.started {
-            // `boot="on"` starts the module like an administrator.
+            // `boot="on"` tries the application again.
             self.failback = None;
         }
         let whole = record.lineage.copy == CopyState::Consistent || !self.settings.shape.replicated;

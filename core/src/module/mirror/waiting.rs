@@ -78,6 +78,11 @@ impl Mirror {
             Decision::Promote(origin) => {
                 self.acquire(now, State::Wait, origin, Actor::Automatic, out);
             }
+            // The peer needs no failback any more, and this node was started for nothing else.
+            Decision::Follow { .. } if self.starts_for_failback() => {
+                self.failback = None;
+                self.stop_to(now, &StopGoal::Stop, true, out);
+            }
             Decision::Follow { generation, keep_aside } => {
                 self.join(now, generation, keep_aside, out);
             }
