@@ -144,13 +144,17 @@ fn a_node_that_cannot_start_the_application_hands_its_data_over() {
             "{away}\norder = 'b', do = 'stop'\nscript = 'b', fault = 'prestart fails', times = 9\n\
              after = '5s', order = 'b', do = 'start'"
         ),
+        format!(
+            "{away}\norder = 'b', do = 'stop'\nafter = '5s', order = 'b', do = 'start'\n\
+             order = 'b', do = 'stop'"
+        ),
         format!("{retry}\nafter = '10s', order = 'b', do = 'forcestop'"),
         "script = 'b', fault = 'start hangs'\norder = 'a', do = 'swap'\n\
          after = '5s', order = 'b', do = 'forcestop'\nafter = '100ms', order = 'b', do = 'stop'"
             .to_owned(),
     ];
     for policy in [StartFailure::Stop, StartFailure::Failover] {
-        for story in &stories[..if policy == StartFailure::Stop { 3 } else { 1 }] {
+        for story in &stories[..if policy == StartFailure::Stop { 4 } else { 2 }] {
             let mut setup = mirror(Policy::Lease);
             setup.guard.on_start_failure = policy;
             let mut w = TestCluster::pair(setup);

@@ -220,6 +220,8 @@ pub struct Mirror {
     promotion: PromotionStage,
     deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
+    /// The present start has taken the place of a failback, which is owed again if it is given up.
+    is_second_attempt: bool,
     /// The stop that is under way ends a failback: the peer is to take over.
     hands_back: bool,
     /// The daemon is about to end, so a failback that is owed is left to the next one.
@@ -280,6 +282,7 @@ impl Mirror {
             promotion: PromotionStage::None,
             deferred: None,
             failback: beginning.saved.record.unfinished.failback.then(|| Failback::owed(now)),
+            is_second_attempt: false,
             hands_back: false,
             is_shut_down: false,
             takeover_failure: beginning.saved.record.takeover_failure.clone(),

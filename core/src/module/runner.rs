@@ -138,12 +138,6 @@ impl<P: Clone> ProcedureRunner<P> {
         self.sequence.is_some() && self.halted.is_none()
     }
 
-    /// Whether this script is running.
-    pub fn is_in(&self, script: ScriptName) -> bool {
-        let step = self.sequence.as_ref().and_then(RunningProcedure::current);
-        step == Some(&ProcedureStep::Script(script))
-    }
-
     /// Where the sequence under way leads.
     pub fn goal(&self) -> Option<&Goal> {
         self.sequence.as_ref().map(|sequence| &sequence.goal)

@@ -108,6 +108,11 @@ impl DirectEngine<'_> {
                 trials.look_at = Some(self.now + LOOK_PERIOD);
             }
             let protected = verdict.protection == Protection::Protected;
+            let guests = self.machines.iter().filter(|machine| machine.os.has_guest).count();
+            if protected && guests > 1 && self.plan.setup.farm.is_none() {
+                let text = "called protected, but a guest would still run on the former primary";
+                self.violated(Property::VerdictHolds, text.to_owned());
+            }
             if protected && !trials.was_protected && self.is_fair(trials) {
                 trials.after_changes += 1;
                 self.try_deaths();
@@ -228,11 +233,6 @@ impl DirectEngine<'_> {
     }
 
     fn try_deaths(&mut self) {
-        let guests = self.machines.iter().filter(|machine| machine.os.has_guest).count();
-        if guests > 1 && self.plan.setup.farm.is_none() {
-            let text = "called protected, but a guest would still run on the former primary";
-            return self.violated(Property::VerdictHolds, text.to_owned());
-        }
         let mut victims = self.plan.setup.daemons();
         let first = self.hash % victims.len() as u64;
         victims.rotate_left(first as usize);

@@ -17,7 +17,7 @@ use super::{
     SecondaryProgress, health::RESYNC_STALL,
 };
 use crate::{
-    effect::{ScriptName, UnfinishedWork},
+    effect::UnfinishedWork,
     event::{Actor, EventKind},
     generation::{CopyState, Lineage, Relation, compare},
     machine::Out,
@@ -103,11 +103,6 @@ impl Mirror {
                 self.failback = Some(Failback::owed(now));
                 return true;
             }
-            // `prestart` has failed, so the data path is not open yet.
-            MirrorMode::Starting if detected && *then == StopGoal::Stop => {
-                self.failback = self.settings.shape.replicated.then(|| Failback::owed(now));
-                return false;
-            }
             MirrorMode::Promoting { .. } if start_failed => None,
             MirrorMode::Primary { link } | MirrorMode::Restarting { link }
                 if link != SecondaryProgress::InSync
@@ -131,12 +126,21 @@ impl Mirror {
         true
     }
 
+    /// A stop ends a start that has not opened the data path yet, as in `prestart`.
+    pub(super) fn owe_failback_if_starting(&mut self, now: Instant) {
+        let is_starting = match self.mode {
+            MirrorMode::Starting => true,
+            MirrorMode::Waiting(_) | MirrorMode::Acquiring { .. } => self.is_second_attempt,
+            _ => false,
+        };
+        if is_starting && self.settings.shape.replicated {
+            self.failback = Some(Failback::owed(now));
+        }
+    }
+
     /// A forced stop cannot wait for a failback, so that follows the stop.
     pub(super) fn owe_failback_if_promoting(&mut self, now: Instant) {
-        let takes_over = match self.mode {
-            MirrorMode::Starting => self.runner.is_in(ScriptName::Prestart),
-            _ => matches!(self.mode, MirrorMode::Promoting { .. }),
-        };
+        let takes_over = matches!(self.mode, MirrorMode::Promoting { .. });
         let is_owed = self.settings.shape.replicated && (takes_over || self.failback.is_some());
         self.failback = is_owed.then(|| Failback::owed(now));
         self.promotion = PromotionStage::None;
@@ -169,10 +173,9 @@ impl Mirror {
         self.beat().is_some_and(|beat| {
             (beat.state, beat.phase) == (State::Wait, Phase::NotReady)
                 && beat.lineage.current.is_some()
+                && own.copy == CopyState::Consistent
                 && match compare(own, &beat.lineage) {
-                    Relation::Same => {
-                        own.copy == CopyState::Consistent && beat.lineage.copy != own.copy
-                    }
+                    Relation::Same => beat.lineage.copy != own.copy,
                     relation => relation == Relation::LocalNewer,
                 }
         })
@@ -187,6 +190,8 @@ impl Mirror {
 
     /// Follows every input and every time-out.
     pub(super) fn pursue_failback(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        self.is_second_attempt &=
+            !matches!(self.mode, MirrorMode::Joining | MirrorMode::Primary { .. });
         let Some(failback) = &self.failback else { return };
         let idle = self.runner.sequence.is_none();
         match self.mode {

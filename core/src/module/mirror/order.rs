@@ -144,6 +144,9 @@ impl Mirror {
             let text = "start is ordered: this node stays".to_owned();
             return self.notify(EventKind::Message(text), out);
         }
+        if matches!(order, ModuleOrder::Stop | ModuleOrder::ForceStop) {
+            self.owe_failback_if_starting(now);
+        }
         let resumes = matches!(self.mode, MirrorMode::Resuming { .. });
         if self.busy() && (order != ModuleOrder::ForceStop || resumes) {
             if script::is_stopped_by(order) && self.promotion == PromotionStage::Starting {
@@ -223,7 +226,7 @@ impl Mirror {
     /// The application is tried again, in place of a failback. An administrator who orders that has
     /// looked at the failure.
     pub(super) fn start_anew(&mut self, by: &Actor) {
-        self.failback = None;
+        self.is_second_attempt = self.failback.take().is_some();
         if *by == Actor::Administrator {
             self.takeover_failure = Default::default();
         }

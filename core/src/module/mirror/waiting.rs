@@ -79,7 +79,9 @@ impl Mirror {
                 self.acquire(now, State::Wait, origin, Actor::Automatic, out);
             }
             // The peer needs no failback any more, and this node was started for nothing else.
-            Decision::Follow { .. } if self.starts_for_failback() => {
+            Decision::Follow { .. }
+                if self.starts_for_failback() && self.runner.pending.is_none() =>
+            {
                 self.failback = None;
                 self.stop_to(now, &StopGoal::Stop, true, out);
             }
