@@ -61,7 +61,8 @@ fn changes(enlisted: bool) -> f64 {
         let at = Instant::from_nanos(now);
         let ticket = RequestTicket((n % 16) as u32);
         let marks = MarkSet::one(MarkId(mix(n) % MARKS));
-        let change = SourceRequest { kind: SourceRequestKind::Change, bytes: 4_096, marks };
+        let change =
+            SourceRequest { kind: SourceRequestKind::Change, bytes: 4_096, marks, commutes: true };
         source.handle(at, SourceInput::Submit { ticket, change }, &mut out);
         let applied = ApplyOutcome::Changed;
         source.handle(at, SourceInput::Applied { ticket, applied }, &mut out);

@@ -144,6 +144,8 @@ mutants! {
     ResumesUnfinishedScripts,
     /// An application counts as stopped although `stop_prim` has not succeeded.
     FailedStopForgotten,
+    /// A stream may be resumed although a change could not be shipped.
+    FileResumesAfterGap,
     /// A verification believes a mismatch between blocks that were read at different moments.
     FileVerifyTrustsRacyRead,
     /// A verification does not compare hard links.

@@ -33,6 +33,11 @@ impl<T> NumberedOperations<T> {
         self.items.get(index).map(|(_, item)| item)
     }
 
+    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
+        let index = self.items.binary_search_by_key(&number, |(number, _)| *number).ok()?;
+        self.items.get_mut(index).map(|(_, item)| item)
+    }
+
     /// The numbers of everything, in ascending order.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
         self.items.iter().map(|(number, _)| *number)

@@ -1,581 +1,276 @@
-//! A simulated data path: the replication machines of the core over a store of blocks.
+//! Hosts the data path of a block volume, the code that ships, on a simulated disk and stream.
 //!
-//! It does for numbered blocks what the Linux volume does for files: marks a region durably
-//! before one of its blocks changes, ships writes to the peer's volume, compares and copies
-//! regions. It is sans-IO like the core: inputs are requests of the control loop, calls of the
-//! application, frames of the peer's volume and completions of the disk; outputs are
-//! [`VolumeAction`]s. Both engines host it. After a crash or a power cut the host makes a new one
-//! on what is left of the disk.
+//! It is sans-IO like the core: inputs are commands of the control loop, calls of the application,
+//! frames of the peer and completions of the disk; outputs are [`VolumeAction`]s. Both engines host
+//! it. After a crash or a power cut the host makes a new one on what is left of the disk.
 //!
-//! Areas of the disk: the data from block 0, the mark log from [`MARK_LOG`], one block per region
-//! (all zeros: not marked; anything else, torn or rotten included: marked).
-//!
-//! Contract with the host: frames arrive in order and whole; a new connection replaces the old
+//! Contract with the engine: frames arrive in order and whole; a new connection replaces the old
 //! one, of which nothing arrives any more; every disk operation is completed once, unless the
 //! volume is dropped; operations on one block do not overtake each other.
 
-use std::collections::{BTreeSet, VecDeque};
-
 use havre_core::{
-    effect::{Outcome, VolumeRequest},
-    generation::Generation,
-    ids::{NodeId, OpId},
-    machine::{Out, earliest},
+    effect::{Outcome, StorageProbe, VolumeNews, VolumeRequest},
+    ids::OpId,
+    machine::Out,
     replication::{
-        intent::{Intent, MarkId},
-        source::{ReplicationSource, SourceConfig, SourceOrder},
-        target::{ReplicationTarget, TargetConfig, TargetInput, TargetOrder},
+        intent::Intent,
+        source::{ReplicationSource, SourceConfig},
+        target::{ReplicationTarget, TargetConfig},
     },
     rng::Rng,
     status::StorageTarget,
     time::Instant,
 };
-
-use crate::{
-    disk::{Block, DiskArea, DiskDone, DiskError, DiskOp},
-    pending::NumberedOperations,
+use havre_replication::{
+    blocks::{BlockDisks as _, BlockSource, BlockTarget, JobQueue},
+    driver::{DataPathDriver, DataPathRole, DataPathRoles},
 };
 
+use crate::disk::DiskArea;
+
 mod frame;
-mod label;
-mod recovery;
-mod source;
-mod target;
+mod host;
+mod image;
+mod opening;
+mod scripts;
 #[cfg(test)]
 mod tests;
 mod vocabulary;
 
 pub use frame::VolumeFrame;
-use source::SimulatedSource;
-use target::SimulatedTarget;
+use host::SimulatedHost;
+pub use image::MARK_LOG;
+use image::{ImageReport, SimulatedImage};
 pub use vocabulary::*;
 
-/// First block of the mark log.
-pub const MARK_LOG: u64 = 1 << 32;
-
-#[derive(Clone)]
-enum VolumeSide {
-    Idle,
-    Source(Box<SimulatedSource>),
-    Target(Box<SimulatedTarget>),
-}
-
-/// What a disk operation is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum VolumeDiskJob {
-    /// Reading the mark of a region at the start.
-    Recover { region: u64 },
-    /// Writing a mark again: after a failed flush, the system may hold its page clean without
-    /// having written it.
-    Rewrite,
-    /// Making the marks that were read durable.
-    RecoverFlush,
-    /// Removing a mark from the log; nothing waits for it.
-    Clear,
-    /// Reading a label, or the note of one.
-    Look { place: u64 },
-    /// Writing a label, its note or the mark before it, or making that durable.
-    Label { step: label::LabelStep, first: bool, flush: bool },
-    /// A storage probe of the control loop.
-    Probe { op: OpId, area: DiskArea },
-    /// A read of the application.
-    Read { call: CallId },
-    /// For the source side; ignored if that role has ended since.
-    Source { life: u64, job: source::SourceDiskJob },
-    /// For the target side; ignored if that role has ended since.
-    Target { life: u64, job: target::TargetDiskJob },
-}
-
-impl VolumeDiskJob {
-    const fn is_flush(self) -> bool {
-        matches!(
-            self,
-            Self::RecoverFlush
-                | Self::Source {
-                    job: source::SourceDiskJob::Flush(_)
-                        | source::SourceDiskJob::Sync
-                        | source::SourceDiskJob::MarkFlush(_),
-                    ..
-                }
-                | Self::Target {
-                    job: target::TargetDiskJob::Sync | target::TargetDiskJob::MarkFlush,
-                    ..
-                }
-        )
-    }
-}
-
-/// An order under way.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct RunningRequest {
-    op: OpId,
-    request: VolumeRequest,
-}
+type Roles = DataPathRoles<BlockSource<SimulatedHost>, BlockTarget<SimulatedHost>, OpId>;
 
 #[derive(Clone)]
 pub struct SimVolume {
     config: VolumeConfig,
     rng: Rng,
-    role: VolumeSide,
-    /// Counts roles, so that the disk's reports for an earlier role are ignored.
-    life: u64,
-    /// What the mark log holds or is about to hold; `None` before it was read.
-    marks: Option<BTreeSet<MarkId>>,
-    recovering: u64,
-    /// How reading a label, or writing a mark again, has failed.
-    recovery_failed: Option<DiskDone>,
-    /// A mark could not be read or written: the log may hold less than was meant.
-    log_unsure: bool,
-    /// A flush failed since the machine started: what is cached may not be on the disk, and no
-    /// later flush says so.
-    distrusts_cache: bool,
-    found: BTreeSet<MarkId>,
-    jobs: NumberedOperations<VolumeDiskJob>,
-    last_job: u64,
-    running: Option<RunningRequest>,
-    queue: VecDeque<RunningRequest>,
-    labelled: label::LabelState,
-}
-
-/// What the source side and the target side use of their volume.
-struct VolumeContext<'a> {
     now: Instant,
-    config: &'a VolumeConfig,
-    distrusts_cache: &'a mut bool,
-    marks: &'a mut BTreeSet<MarkId>,
-    jobs: &'a mut NumberedOperations<VolumeDiskJob>,
-    last_job: &'a mut u64,
-    life: u64,
-    out: &'a mut Out<VolumeAction>,
-    /// The outcome of the order that has just ended.
-    finished: &'a mut Option<Outcome>,
+    roles: Roles,
+    image: SimulatedImage,
+    actions: Vec<VolumeAction>,
 }
 
-impl VolumeContext<'_> {
-    fn disk(&mut self, job: VolumeDiskJob, op: DiskOp) {
-        *self.last_job += 1;
-        let id = *self.last_job;
-        self.jobs.insert(id, job);
-        self.out.push(VolumeAction::Disk { id, op });
+impl DataPathDriver for SimVolume {
+    type Source = BlockSource<SimulatedHost>;
+    type Target = BlockTarget<SimulatedHost>;
+    type Asker = OpId;
+
+    fn roles(&mut self) -> &mut Roles {
+        &mut self.roles
     }
 
-    fn clear_marks(&mut self, marks: impl IntoIterator<Item = MarkId>) {
-        for mark in marks {
-            self.marks.remove(&mark);
-            let place = self.place(mark);
-            self.disk(VolumeDiskJob::Clear, DiskOp::Write(place, Block::default()));
+    fn change_role(&mut self, request: &VolumeRequest) -> Option<Outcome> {
+        match std::mem::take(&mut self.roles.role) {
+            DataPathRole::Idle => {}
+            DataPathRole::Source(source) => self.end_role(source.host, &source.jobs),
+            DataPathRole::Target(target) => self.end_role(target.host, &target.jobs),
         }
+        self.image.open(request.clone());
+        None
     }
 
-    /// Where a mark is in the log: the mark of everything follows the last region's.
-    fn place(&self, mark: MarkId) -> u64 {
-        MARK_LOG + mark.0.min(self.config.regions)
+    fn answer(&mut self, op: OpId, outcome: Outcome) {
+        self.take_actions();
+        self.actions.push(VolumeAction::Completed { op, outcome });
+    }
+
+    fn report(&mut self, event: VolumeNews) {
+        self.take_actions();
+        self.actions.push(VolumeAction::News(event));
     }
 }
 
 impl SimVolume {
-    /// Makes a volume on whatever the disk holds. Nothing is read before `Prepare`.
-    pub fn new(config: VolumeConfig, rng: Rng) -> Self {
+    /// Makes a volume on whatever the disk holds. Nothing is read before the first command.
+    pub fn new(config: VolumeConfig, mut rng: Rng) -> Self {
+        let image = SimulatedImage::new(&config, rng.split(0));
         Self {
             config,
             rng,
-            role: VolumeSide::Idle,
-            life: 0,
-            marks: None,
-            recovering: 0,
-            recovery_failed: None,
-            log_unsure: false,
-            distrusts_cache: false,
-            found: BTreeSet::new(),
-            jobs: NumberedOperations::default(),
-            last_job: 0,
-            running: None,
-            queue: VecDeque::new(),
-            labelled: label::LabelState::default(),
+            now: Instant::ZERO,
+            roles: Roles::default(),
+            image,
+            actions: Vec::new(),
         }
     }
 
     /// Whether a flush failed since the machine started. Holds across restarts of the daemon.
     pub fn distrusts_cache(&self) -> bool {
-        self.distrusts_cache
+        self.image.distrusts_cache
     }
 
     /// Takes over from an earlier run that a flush failed since the machine started.
     pub fn distrust_cache(&mut self) {
-        self.distrusts_cache = true;
+        self.image.distrusts_cache = true;
+    }
+
+    /// Whether the label, as last read, is that of another copy than the one that was noted.
+    pub fn holds_foreign_data(&self) -> bool {
+        self.image.identity().is_foreign()
     }
 
     pub fn role(&self) -> VolumeRole {
-        match &self.role {
-            VolumeSide::Idle => VolumeRole::Idle,
-            VolumeSide::Source(side) => VolumeRole::Source(side.machine.mode()),
-            VolumeSide::Target(side) => VolumeRole::Target(side.machine.state()),
+        match &self.roles.role {
+            DataPathRole::Idle => VolumeRole::Idle,
+            DataPathRole::Source(source) => VolumeRole::Source(source.machine().mode()),
+            DataPathRole::Target(target) => VolumeRole::Target(target.machine().state()),
         }
     }
 
     pub fn handle(&mut self, now: Instant, input: VolumeInput, out: &mut Out<VolumeAction>) {
-        match input {
-            VolumeInput::Request { op, request } => self.request(now, op, request, out),
-            VolumeInput::Call { id, call } => self.call(now, id, call, out),
-            VolumeInput::Disk { id, done } => self.disk_done(now, id, done, out),
-            VolumeInput::Connected => match &self.role {
-                VolumeSide::Idle => out.push(VolumeAction::Disconnect),
-                // A source waits for the target's `Hello`.
-                VolumeSide::Source(_) => {}
-                VolumeSide::Target(_) => self.target(now, out, |side, cx| {
-                    side.input(TargetInput::Connected, cx);
-                }),
-            },
-            VolumeInput::Frame(frame) => match &self.role {
-                VolumeSide::Idle => out.push(VolumeAction::Disconnect),
-                VolumeSide::Source(_) => self.source(now, out, |side, cx| side.frame(frame, cx)),
-                VolumeSide::Target(_) => self.target(now, out, |side, cx| side.frame(frame, cx)),
-            },
-            VolumeInput::Disconnected { reason } => match &self.role {
-                VolumeSide::Idle => {}
-                VolumeSide::Source(_) => self.source(now, out, |side, cx| side.gone(reason, cx)),
-                VolumeSide::Target(_) => self.target(now, out, |side, cx| {
-                    side.input(TargetInput::Disconnected { reason }, cx);
-                }),
-            },
+        self.set_time(now);
+        match (input, &mut self.roles.role) {
+            (VolumeInput::Request { op, request }, _) => self.request(op, request),
+            (VolumeInput::Disk { id, done }, _) => self.image.disk_done(id, done),
+            (input, DataPathRole::Source(source)) => host::to_source(source, input),
+            (VolumeInput::Call { id, .. }, _) => {
+                self.actions.push(VolumeAction::Answer { id, answer: CallAnswer::Refused });
+            }
+            (input, DataPathRole::Target(target)) => target.host.arrived.push_back(input),
+            (VolumeInput::Disconnected { .. }, DataPathRole::Idle) => {}
+            (_, DataPathRole::Idle) => self.actions.push(VolumeAction::Disconnect),
         }
+        self.handle_timeout(now, out);
     }
 
-    /// Lets the volume act on the passing of time.
+    /// Does everything that can be done now.
     pub fn handle_timeout(&mut self, now: Instant, out: &mut Out<VolumeAction>) {
-        self.label_again(now, out);
-        match &self.role {
-            VolumeSide::Idle => {}
-            VolumeSide::Source(_) => self.source(now, out, |side, cx| side.timeout(cx)),
-            VolumeSide::Target(_) => self.target(now, out, |side, cx| side.timeout(cx)),
+        self.set_time(now);
+        loop {
+            let report = self.image.next_report();
+            let is_active = report.is_some();
+            report.into_iter().for_each(|report| self.reported(report));
+            let has_begun = self.turn();
+            if !(self.advance() || is_active || has_begun) {
+                break;
+            }
         }
+        self.take_actions();
+        self.actions.drain(..).for_each(|action| out.push(action));
+        self.image.take_operations(out);
     }
 
     /// When [`SimVolume::handle_timeout`] must be called next.
     pub fn deadline(&self) -> Option<Instant> {
-        let role = match &self.role {
-            VolumeSide::Idle => None,
-            VolumeSide::Source(side) => side.deadline(),
-            VolumeSide::Target(side) => side.deadline(),
+        match &self.roles.role {
+            DataPathRole::Idle => None,
+            DataPathRole::Source(source) => source.deadline(),
+            DataPathRole::Target(target) => target.deadline(),
+        }
+    }
+
+    fn set_time(&mut self, now: Instant) {
+        self.now = now;
+        match &mut self.roles.role {
+            DataPathRole::Idle => {}
+            DataPathRole::Source(source) => source.now = now,
+            DataPathRole::Target(target) => target.now = now,
+        }
+    }
+
+    fn host(&mut self) -> Option<&mut SimulatedHost> {
+        match &mut self.roles.role {
+            DataPathRole::Idle => None,
+            DataPathRole::Source(source) => Some(&mut source.host),
+            DataPathRole::Target(target) => Some(&mut target.host),
+        }
+    }
+
+    fn take_actions(&mut self) {
+        let mut actions = std::mem::take(&mut self.actions);
+        self.host().into_iter().for_each(|host| actions.append(&mut host.actions));
+        self.actions = actions;
+    }
+
+    fn request(&mut self, op: OpId, request: VolumeRequest) {
+        match request {
+            VolumeRequest::Probe(StorageProbe { target: StorageTarget::DataDisk, .. }) => {
+                self.image.probe(op, DiskArea::Data);
+            }
+            VolumeRequest::Probe(StorageProbe { target: StorageTarget::StateDisk, .. }) => {
+                self.image.probe(op, DiskArea::State);
+            }
+            request => self.command(request, op),
+        }
+    }
+
+    /// Lets the role go on, and begins the jobs whose turn it is. Returns whether there were any.
+    fn turn(&mut self) -> bool {
+        let (host, jobs) = match &mut self.roles.role {
+            DataPathRole::Idle => return false,
+            DataPathRole::Source(source) => {
+                host::turn_source(source);
+                (&mut source.host, &mut source.jobs)
+            }
+            DataPathRole::Target(target) => {
+                host::turn_target(target);
+                (&mut target.host, &mut target.jobs)
+            }
         };
-        earliest(role, self.label_due())
+        // Whatever might have been cached only has been written and flushed again.
+        self.image.distrusts_cache &= !std::mem::take(&mut host.has_caught_up);
+        let mut has_begun = false;
+        while let Some(job) = jobs.begin_next(self.now) {
+            has_begun = true;
+            host.disk.note(&job.work);
+            self.image.begin(job);
+        }
+        has_begun
     }
 
-    fn source(
-        &mut self,
-        now: Instant,
-        out: &mut Out<VolumeAction>,
-        act: impl FnOnce(&mut SimulatedSource, &mut VolumeContext<'_>),
-    ) {
-        self.in_role(now, out, |role, cx| {
-            if let VolumeSide::Source(side) = role {
-                act(side, cx);
+    fn reported(&mut self, report: ImageReport) {
+        match (report, &mut self.roles.role) {
+            (ImageReport::Job(job, result), DataPathRole::Source(source)) => {
+                source.job_ended(job, result);
             }
-        });
-    }
-
-    fn target(
-        &mut self,
-        now: Instant,
-        out: &mut Out<VolumeAction>,
-        act: impl FnOnce(&mut SimulatedTarget, &mut VolumeContext<'_>),
-    ) {
-        self.in_role(now, out, |role, cx| {
-            if let VolumeSide::Target(side) = role {
-                act(side, cx);
+            (ImageReport::Job(job, result), DataPathRole::Target(target)) => {
+                target.job_ended(job, result);
             }
-        });
-    }
-
-    /// Lets the source or target side act, and completes the order that it has carried out.
-    fn in_role(
-        &mut self,
-        now: Instant,
-        out: &mut Out<VolumeAction>,
-        act: impl FnOnce(&mut VolumeSide, &mut VolumeContext<'_>),
-    ) {
-        let Some(marks) = &mut self.marks else { return };
-        let mut finished = None;
-        let mut cx = VolumeContext {
-            now,
-            config: &self.config,
-            distrusts_cache: &mut self.distrusts_cache,
-            marks,
-            jobs: &mut self.jobs,
-            last_job: &mut self.last_job,
-            life: self.life,
-            out,
-            finished: &mut finished,
-        };
-        act(&mut self.role, &mut cx);
-        if let Some(outcome) = finished {
-            self.role_finished(now, outcome, out);
+            (ImageReport::Job(..), DataPathRole::Idle) => {}
+            (ImageReport::Probed(op, outcome), _) => self.answer(op, outcome),
+            (ImageReport::Left(outcome), _) => self.role_changed(outcome),
+            (ImageReport::Opened(request, disk), _) => {
+                self.begin_role(&request, SimulatedHost::new(disk, &request));
+                self.role_changed(Outcome::Done);
+            }
         }
     }
 
-    fn request(
-        &mut self,
-        now: Instant,
-        op: OpId,
-        request: VolumeRequest,
-        out: &mut Out<VolumeAction>,
-    ) {
-        if let VolumeRequest::Probe(probe) = request {
-            let area = match (probe.target, &self.role) {
-                (StorageTarget::DataDisk, _) => DiskArea::Data,
-                (StorageTarget::StateDisk, _) => DiskArea::State,
-                (StorageTarget::DataPath, VolumeSide::Source(side)) => {
-                    let outcome = side.machine.probed(now);
-                    return out.push(VolumeAction::Completed { op, outcome });
-                }
-                (StorageTarget::DataPath, _) => {
-                    return out.push(VolumeAction::Completed { op, outcome: Outcome::Done });
-                }
-            };
-            return self.disk(VolumeDiskJob::Probe { op, area }, DiskOp::Probe(area), out);
-        }
-        if request == VolumeRequest::Fence {
-            // At once, whatever is under way.
-            self.source(now, out, |side, cx| {
-                side.order(OpId(0), SourceOrder::Fence, cx);
-                *cx.finished = None;
-            });
-            out.push(VolumeAction::Completed { op, outcome: Outcome::Done });
-            return;
-        }
-        self.queue.push_back(RunningRequest { op, request });
-        self.run_queue(now, out);
-    }
-
-    fn run_queue(&mut self, now: Instant, out: &mut Out<VolumeAction>) {
-        while self.running.is_none() {
-            let Some(next) = self.queue.pop_front() else { return };
-            let request = next.request.clone();
-            self.running = Some(next);
-            self.start(now, request, out);
-        }
-    }
-
-    fn finish(&mut self, outcome: Outcome, out: &mut Out<VolumeAction>) {
-        if let Some(RunningRequest { op, .. }) = self.running.take() {
-            out.push(VolumeAction::Completed { op, outcome });
-        }
-    }
-
-    fn start(&mut self, now: Instant, request: VolumeRequest, out: &mut Out<VolumeAction>) {
-        if self.marks.is_none() {
-            // Whatever is asked first, the marks are read first.
-            return self.recover(out);
-        }
-        if self.labels_first(&request, out) {
-            return;
-        }
-        let op = self.running.as_ref().map_or(OpId(0), |running| running.op);
-        match (request, &self.role) {
-            (VolumeRequest::Prepare, VolumeSide::Idle) => {
-                let outcome = self.prepared();
-                self.finish(outcome, out);
-            }
-            (VolumeRequest::Prepare, _) => self.finish(Outcome::Done, out),
-            (VolumeRequest::Serve { generation, held }, VolumeSide::Source(_)) => {
-                self.source(now, out, |side, cx| {
-                    side.order(op, SourceOrder::Serve { generation, held }, cx);
-                });
-            }
-            (VolumeRequest::Serve { generation, held }, VolumeSide::Idle) => {
-                self.become_source(generation, held);
-                self.finish(Outcome::Done, out);
-            }
-            (VolumeRequest::Serve { .. }, VolumeSide::Target(_)) => {
-                self.target(now, out, |side, cx| side.order(op, TargetOrder::Serve, cx));
-            }
-            (VolumeRequest::Settle, VolumeSide::Target(_)) => {
-                self.target(now, out, |side, cx| side.order(op, TargetOrder::Settle, cx));
-            }
-            (VolumeRequest::Settle, _) => self.finish(Outcome::Done, out),
-            (VolumeRequest::Admit { full, .. }, VolumeSide::Source(_)) => {
-                self.source(now, out, |side, cx| {
-                    side.order(op, SourceOrder::Admit { full }, cx);
-                });
-            }
-            (VolumeRequest::Solo { generation }, VolumeSide::Source(_)) => {
-                self.source(now, out, |side, cx| {
-                    side.order(op, SourceOrder::Solo(generation), cx);
-                });
-            }
-            (VolumeRequest::Admit { .. } | VolumeRequest::Solo { .. }, _) => {
-                self.finish(Outcome::Failed("this node does not serve".into()), out);
-            }
-            (VolumeRequest::Follow { source, generation, full, .. }, VolumeSide::Idle) => {
-                self.mark_everything_if(full, out);
-                self.become_target(now, source, generation);
-                self.finish(Outcome::Done, out);
-            }
-            (VolumeRequest::Close { .. }, VolumeSide::Idle) => self.finish(Outcome::Done, out),
-            (VolumeRequest::Follow { .. }, VolumeSide::Source(_)) => {
-                self.source(now, out, |side, cx| {
-                    side.order(op, SourceOrder::Close { clean: false }, cx);
-                });
-            }
-            (VolumeRequest::Close { clean }, VolumeSide::Source(_)) => {
-                self.source(now, out, |side, cx| {
-                    side.order(op, SourceOrder::Close { clean }, cx);
-                });
-            }
-            (VolumeRequest::Follow { .. } | VolumeRequest::Close { .. }, VolumeSide::Target(_)) => {
-                self.target(now, out, |side, cx| side.order(op, TargetOrder::Close, cx));
-            }
-            (VolumeRequest::Fence | VolumeRequest::Probe(_), _) => unreachable!("it is not queued"),
-        }
-    }
-
-    /// The source or target side has carried out an order.
-    fn role_finished(&mut self, now: Instant, outcome: Outcome, out: &mut Out<VolumeAction>) {
-        let Some(request) = self.running.as_ref().map(|running| running.request.clone()) else {
-            return;
-        };
-        match (request, &self.role) {
-            (VolumeRequest::Serve { generation, held }, VolumeSide::Target(_)) => {
-                if outcome == Outcome::Done {
-                    self.become_source(generation, held);
-                }
-                self.finish(outcome, out);
-            }
-            (VolumeRequest::Follow { source, generation, full, .. }, _) => {
-                self.mark_everything_if(full, out);
-                // After a failure too: following repairs this copy.
-                self.become_target(now, source, generation);
-                self.finish(Outcome::Done, out);
-            }
-            (VolumeRequest::Close { .. }, _) => {
-                self.label_ended();
-                self.life += 1;
-                self.role = VolumeSide::Idle;
-                if self.distrusts_cache || std::mem::take(&mut self.log_unsure) {
-                    // The log must be read, and written, again.
-                    self.marks = None;
-                }
-                self.finish(outcome, out);
-            }
-            (_, _) => self.finish(outcome, out),
-        }
-        self.run_queue(now, out);
-    }
-
-    fn become_source(&mut self, generation: Generation, held: bool) {
-        self.life += 1;
-        let config = &self.config;
-        let bytes = config.region_blocks * 4_096;
-        let source = SourceConfig {
-            checkpoint_period: config.checkpoint_period,
-            syncs_prove: !self.distrusts_cache,
-            ..SourceConfig::new(config.module, config.signature, &config.rfs, bytes)
-        };
-        let marks = self.marks.iter().flatten().copied();
-        let rng = self.rng.split(self.life);
-        let mut machine = ReplicationSource::new(source, generation, Intent::recovered(marks), rng);
-        machine.hold_barriers(held);
-        self.role = VolumeSide::Source(Box::new(SimulatedSource::new(machine)));
-    }
-
-    /// Nothing waits for the mark: the control loop asks again until such a resync has ended.
-    fn mark_everything_if(&mut self, full: bool, out: &mut Out<VolumeAction>) {
-        if let Some(marks) = self.marks.as_mut().filter(|_| full) {
-            marks.insert(MarkId::EVERYTHING);
-            let write = DiskOp::Write(MARK_LOG + self.config.regions, Block::whole(1));
-            self.disk(VolumeDiskJob::Clear, write, out);
-        }
-    }
-
-    fn become_target(&mut self, now: Instant, peer: NodeId, generation: Generation) {
-        self.life += 1;
-        let config = TargetConfig {
-            module: self.config.module,
-            signature: self.config.signature,
-            generation,
-            answer_timeout: self.config.rfs.send_timeout,
-        };
-        self.role = VolumeSide::Target(Box::new(SimulatedTarget::new(
-            ReplicationTarget::new(config, now),
-            peer,
-        )));
-    }
-
-    fn disk(&mut self, job: VolumeDiskJob, op: DiskOp, out: &mut Out<VolumeAction>) {
-        self.last_job += 1;
-        self.jobs.insert(self.last_job, job);
-        out.push(VolumeAction::Disk { id: self.last_job, op });
-    }
-
-    fn disk_done(&mut self, now: Instant, id: u64, done: DiskDone, out: &mut Out<VolumeAction>) {
-        let Some(job) = self.jobs.remove(id) else { return };
-        if job.is_flush() && matches!(done, DiskDone::Failed(_)) {
-            self.distrusts_cache = true;
-        }
-        if matches!(job, VolumeDiskJob::Source { job: source::SourceDiskJob::Mark(_), .. })
-            && matches!(done, DiskDone::Failed(_))
-        {
-            self.log_unsure = true;
-        }
-        match job {
-            VolumeDiskJob::Recover { region } => self.recovered(region, &done, out),
-            VolumeDiskJob::Rewrite => self.rewritten(now, done, out),
-            VolumeDiskJob::RecoverFlush => self.recovery_flushed(now, &done, out),
-            VolumeDiskJob::Clear => {}
-            VolumeDiskJob::Probe { op, area } => {
-                let outcome = match done {
-                    DiskDone::Failed(DiskError::Full) if area == DiskArea::Data => {
-                        Outcome::Full("the data".to_owned())
-                    }
-                    DiskDone::Failed(error) => Outcome::Failed(error.to_string()),
-                    _ => Outcome::Done,
+    fn begin_role(&mut self, request: &VolumeRequest, host: SimulatedHost) {
+        let VolumeConfig { module, signature, ref rfs, checkpoint_period, .. } = self.config;
+        // As on a server, editions of the label come twice as often as checkpoints.
+        let (jobs, now) = (JobQueue::new(checkpoint_period / 2), self.now);
+        self.roles.role = match *request {
+            VolumeRequest::Serve { generation, held } => {
+                let bytes = host.disk.geometry().region_bytes;
+                let config = SourceConfig {
+                    checkpoint_period,
+                    syncs_prove: !self.image.distrusts_cache,
+                    ..SourceConfig::new(module, signature, rfs, bytes)
                 };
-                out.push(VolumeAction::Completed { op, outcome });
+                let (intent, rng) = (Intent::recovered(host.disk.marks()), self.rng.next_u64());
+                let mut machine = ReplicationSource::new(config, generation, intent, Rng::new(rng));
+                machine.hold_barriers(held);
+                DataPathRole::Source(Box::new(BlockSource::new(machine, host, jobs, now)))
             }
-            VolumeDiskJob::Look { place } => {
-                self.recovering -= 1;
-                self.label_read(place, &done);
-                if matches!(done, DiskDone::Failed(_)) {
-                    self.recovery_failed = Some(done);
-                }
-                self.recovered_one(out);
+            VolumeRequest::Follow { generation, .. } => {
+                let answer_timeout = rfs.send_timeout;
+                let config = TargetConfig { module, signature, generation, answer_timeout };
+                let machine = ReplicationTarget::new(config, now);
+                DataPathRole::Target(Box::new(BlockTarget::new(machine, host, jobs, now)))
             }
-            VolumeDiskJob::Label { step, first, flush } => {
-                self.label_written(now, (step, first, flush), &done, out);
-            }
-            VolumeDiskJob::Read { call } => {
-                let answer = match done {
-                    DiskDone::Block(content) => CallAnswer::Content(content),
-                    _ => CallAnswer::Failed,
-                };
-                out.push(VolumeAction::Answer { id: call, answer });
-            }
-            VolumeDiskJob::Source { life, job } if life == self.life => {
-                self.source(now, out, |side, cx| side.disk_done(job, done, cx));
-            }
-            VolumeDiskJob::Target { life, job } if life == self.life => {
-                self.target(now, out, |side, cx| side.disk_done(job, done, cx));
-            }
-            VolumeDiskJob::Source { .. } | VolumeDiskJob::Target { .. } => {}
-        }
+            _ => DataPathRole::Idle,
+        };
     }
 
-    fn call(
-        &mut self,
-        now: Instant,
-        id: CallId,
-        call: ApplicationCall,
-        out: &mut Out<VolumeAction>,
-    ) {
-        let serves = matches!(self.role, VolumeSide::Source(_));
-        match call {
-            _ if !serves => {
-                out.push(VolumeAction::Answer { id, answer: CallAnswer::Refused });
-            }
-            ApplicationCall::Read { block } => self.source(now, out, |_, cx| {
-                cx.disk(VolumeDiskJob::Read { call: id }, DiskOp::Read(block));
-            }),
-            call => self.source(now, out, |side, cx| side.call(id, call, cx)),
-        }
+    fn end_role(&mut self, host: SimulatedHost, jobs: &JobQueue) {
+        self.actions.extend(host.end());
+        let left = jobs.waiting().filter(|job| job.work.outlives_role());
+        self.image.end_role(left.cloned().collect());
     }
 }

@@ -138,6 +138,8 @@ pub struct ReplicationSource {
     /// Admitted changes whose local application has not ended.
     admitted: u32,
     held: VecDeque<RequestTicket>,
+    /// Of the changes that were admitted out of turn since the last one in its turn.
+    overtaking_bytes: u32,
     marking: VecDeque<(BatchId, RequestTicket)>,
     window: ShippingWindow,
     awaiting_receipt: VecDeque<(Seq, RequestTicket)>,
@@ -181,6 +183,7 @@ impl ReplicationSource {
             open: 0,
             admitted: 0,
             held: VecDeque::new(),
+            overtaking_bytes: 0,
             marking: VecDeque::new(),
             window: ShippingWindow::default(),
             awaiting_receipt: VecDeque::new(),
@@ -240,13 +243,18 @@ impl ReplicationSource {
     }
 
     /// Whether more may be put into the stream before the target has received something.
-    pub fn has_room(&self) -> bool {
-        self.window.has_room(0)
+    pub fn has_room(&self, now: Instant) -> bool {
+        self.window.has_room(0) && !self.window.is_busy(now)
     }
 
     /// Whether changes wait for a target that is gone, until the order `Solo`.
     pub fn is_held_up(&self) -> bool {
         !self.held.is_empty() && (matches!(self.mode, SourceState::Orphaned) || self.is_stalled())
+    }
+
+    /// Whether changes wait for room because the target receives slowly.
+    pub fn waits_for_slow_link(&self) -> bool {
+        !self.held.is_empty() && self.window.is_slow() && matches!(self.mode, SourceState::Enlisted)
     }
 
     /// Whether anything waits until the target has what was shipped.
@@ -450,7 +458,7 @@ impl ReplicationSource {
         if self.window.durable() == self.window.last() {
             self.durable_at = now;
         }
-        self.window.ship(bytes)
+        self.window.ship(now, bytes)
     }
 
     /// Makes the target sync everything shipped so far, unless it has been told to.

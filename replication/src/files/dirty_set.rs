@@ -12,7 +12,6 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    fmt::Debug,
     io,
     iter::successors,
 };
@@ -25,6 +24,8 @@ use havre_core::{
         record::Location,
     },
 };
+
+use super::intent_log::{AppendError, IntentLog, LoadedIntentLog};
 
 /// Hints kept at most; without them renamed directories are copied.
 const HINTS_MAX: usize = 1_024;
@@ -46,24 +47,6 @@ const RESCOPED: u8 = 0xfd;
 /// Digest of what is replicated.
 pub type ReplicationScope = [u8; 16];
 
-/// Why records could not be appended. What was durable before stays durable.
-#[derive(Debug, thiserror::Error)]
-pub enum AppendError {
-    /// The log has no room: write a snapshot with [`IntentLog::replace`].
-    #[error("the intent log is full")]
-    Full,
-    /// The operating system refused; whether the records are durable is unknown.
-    #[error("intent log: {0}")]
-    Io(#[from] io::Error),
-}
-
-/// Where the records of the write-intent log are stored. They are durable when a call succeeds.
-pub trait IntentLog: Debug + Send {
-    fn append(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError>;
-    /// Replaces all records at once.
-    fn replace(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError>;
-}
-
 /// Why a secondary has set a mark itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OwnMark {
@@ -76,7 +59,7 @@ pub enum OwnMark {
 /// The marks of one module on this node.
 #[derive(Debug)]
 pub struct DirtySet {
-    log: Box<dyn IntentLog>,
+    log: IntentLog,
     ids: HashMap<MarkedItem, MarkId>,
     items: HashMap<MarkId, MarkedItem>,
     /// Marks in the log, except those that are cleared here and would come back after a crash.
@@ -100,11 +83,8 @@ pub struct DirtySet {
 
 impl DirtySet {
     /// Takes over what was read from a log. If that is `rotten`, everything is marked.
-    pub fn recovered(
-        log: Box<dyn IntentLog>,
-        records: &[Vec<u8>],
-        mut rotten: bool,
-    ) -> io::Result<Self> {
+    pub fn recovered(loaded: LoadedIntentLog) -> io::Result<Self> {
+        let LoadedIntentLog { log, records, mut rotten } = loaded;
         let mut table = Self {
             log,
             ids: HashMap::new(),
@@ -121,7 +101,7 @@ impl DirtySet {
             unsure: false,
             next: 0,
         };
-        for record in records {
+        for record in &records {
             match record.split_first() {
                 Some((&TAG_EVERYTHING, [])) => table.everything = true,
                 Some((&TAG_ITEM, bytes)) => match MarkedItem::decode(bytes) {

@@ -3,10 +3,13 @@
 
 use std::ops::Range;
 
-use super::{AppliedOperation, BUFFER_BYTES, ServedFiles};
+use super::{AppliedOperation, BUFFER_BYTES, ServedFiles, serve::BACKGROUND_MAX};
 
 /// Receive buffers in use at most; beyond it no further request is read.
 pub(super) const BUFFERS_MAX: usize = 36;
+/// The same while writes wait for a slow link. The kernel hands its requests over in order, so a
+/// small commit is seen only when all writes before it have been read.
+const BACKLOG_BUFFERS_MAX: usize = BACKGROUND_MAX as usize + BUFFERS_MAX;
 /// Buffers in use above which none is lent, so that requests can still be received.
 const LENT_MAX: usize = 28;
 
@@ -15,11 +18,12 @@ const LENT_MAX: usize = 28;
 pub(super) struct ReceiveBuffers {
     pool: Vec<Vec<u8>>,
     out: usize,
+    takes_backlog: bool,
 }
 
 impl ReceiveBuffers {
     pub(super) const fn are_used_up(&self) -> bool {
-        self.out >= BUFFERS_MAX
+        self.out >= if self.takes_backlog { BACKLOG_BUFFERS_MAX } else { BUFFERS_MAX }
     }
 
     pub(super) fn take(&mut self) -> Vec<u8> {
@@ -31,7 +35,7 @@ impl ReceiveBuffers {
     pub(super) fn recycle(&mut self, buffer: Vec<u8>) {
         if buffer.len() == BUFFER_BYTES {
             self.out = self.out.saturating_sub(1);
-            self.pool.push(buffer);
+            self.pool.extend((self.pool.len() < BUFFERS_MAX).then_some(buffer));
         }
     }
 }
@@ -54,6 +58,11 @@ impl ServedFiles {
             Some(buffer) => self.recycle(buffer),
             None => self.buffers.out = self.buffers.out.saturating_sub(1),
         }
+    }
+
+    /// Says whether writes wait for a slow link, so that more of them are to be read.
+    pub const fn take_backlog(&mut self, takes: bool) {
+        self.buffers.takes_backlog = takes;
     }
 
     pub(super) fn take_buffer(&mut self) -> Vec<u8> {

@@ -24,7 +24,7 @@ use super::{
 /// second cache.
 pub(super) const WRITE_BYTES_MAX: u32 = 256 << 10;
 /// Background requests (write-back, read-ahead, asynchronous direct) under way at once.
-const BACKGROUND_MAX: u16 = 128;
+pub(super) const BACKGROUND_MAX: u16 = 256;
 /// `FS_IOC_GETFLAGS`.
 const GETFLAGS: u32 = 0x8008_6601;
 const DIRENT_BYTES: usize = 24;

@@ -1,5 +1,5 @@
-//! The source's half of a data path: serves the mounts, carries out the orders of
-//! `havre_core::replication::source`.
+//! Replicated directories in the role of source: the mounts, sockets and threads around
+//! `havre_replication::files::source`.
 //!
 //! Requests of the application are taken in a batch from each mount, submitted to the machine one
 //! by one, applied at once when it says so, shipped and answered. Marks are made durable in line;
@@ -11,30 +11,28 @@ use std::{collections::HashMap, fs::File, os::fd::BorrowedFd, path::PathBuf, syn
 
 use havre_core::{
     config::module::WriteMode,
-    effect::{Outcome, VolumeNews},
     generation::Generation,
     ids::OpId,
-    machine::{Machine as _, Out},
+    machine::Machine as _,
     replication::{
-        intent::{Intent, MarkSet},
-        record::{FileTime, ReplicatedChange},
+        intent::{Intent, MarkId, MarkSet},
+        record::{FileId, FileTime, ReplicatedChange},
         source::{
-            ApplyOutcome, ReplicationSource, RequestTicket, RequestVerdict, SourceAction,
-            SourceConfig, SourceInput, SourceMode, SourceOrder, SourceRequest, SourceRequestKind,
-            TICKETS_MAX,
+            ApplyOutcome, ReplicationSource, RequestTicket, RequestVerdict, SourceConfig,
+            SourceInput, SourceOrder, SourceRequestKind, TICKETS_MAX,
         },
-        stream::ToTarget,
     },
     rng::Rng,
     time::Instant,
 };
-use havre_replication::files::{
-    directories::ReplicatedDirectories,
-    dirty_set::DirtySet,
-    encoder::ChangeEncoder,
-    exclusions::ExcludedEntries,
-    links::LinkIndex,
-    selection::{DirtySelection, SelectionContext},
+use havre_replication::{
+    driver::{SourceDriver as _, SourceDriverState},
+    files::{
+        directories::ReplicatedDirectories,
+        dirty_set::DirtySet,
+        exclusions::ExcludedEntries,
+        source::{AppliedChange, FileSource},
+    },
 };
 use havre_runtime::{
     storage::is_disk_failure,
@@ -56,11 +54,11 @@ use crate::{
 mod closing;
 mod copying;
 mod cork;
+mod driver;
 mod flushing;
 mod intake;
 mod meter;
 mod mounts;
-mod noting;
 mod peer;
 mod shipping;
 mod strangers;
@@ -89,15 +87,13 @@ pub(super) enum SourceReport {
 
 /// A data path that is source.
 pub(super) struct SourceDataPath {
-    pub(super) machine: ReplicationSource,
-    out: Out<SourceAction>,
-    table: DirtySet,
+    pub(super) state: SourceDriverState,
+    pub(super) files: FileSource,
     /// The search for what others changed before the start. No target is admitted before it ends:
     /// `admissions` wait.
     looking: Option<BackgroundSearch>,
     admissions: Vec<(OpId, SourceOrder)>,
     strangers: ForeignWriters,
-    pub(super) places: ReplicatedDirectories,
     sessions: Vec<FuseSession>,
     directories: Vec<PathBuf>,
     write: WriteMode,
@@ -107,20 +103,14 @@ pub(super) struct SourceDataPath {
     next_ticket: u32,
     /// The order to end, until the kernel has handed over what it holds back.
     closing: Option<(OpId, SourceOrder)>,
-    cover: DirtySelection,
-    links: LinkIndex,
     trust: SyncTrust,
     flushing: Flushing,
     syncer: HelperThread<SourceReport>,
-    encoder: ChangeEncoder,
     shipping: Shipping,
     peer: TargetConnection,
     cork: StreamCork,
     copying: ItemCopying,
     verification: SourceVerification,
-    /// What the loop is to be told.
-    pub(super) news: Vec<VolumeNews>,
-    pub(super) finished: Vec<(OpId, Outcome)>,
     /// When noted modification times are set next; `None`: nothing has happened since the last
     /// time.
     settle_at: Option<Instant>,
@@ -142,8 +132,8 @@ impl SourceDataPath {
         generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, String)> {
-        match Self::prepare(settings, waker) {
-            Ok((sessions, places, ring, syncer, copying)) => {
+        match Self::mount(settings) {
+            Ok((sessions, places)) => {
                 let rfs = &settings.rfs;
                 let bytes = havre_core::replication::item::REGION_BYTES;
                 let config = SourceConfig {
@@ -153,17 +143,18 @@ impl SourceDataPath {
                 let looking = BackgroundSearch::begin(&mut table, &places, waker);
                 let intent = Intent::recovered(table.marks());
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
+                let machine = ReplicationSource::new(config, generation, intent, rng);
+                let files = FileSource::new(places.clone(), table);
                 Ok(Self {
-                    machine: ReplicationSource::new(config, generation, intent, rng),
-                    out: Out::new(),
-                    table,
+                    state: SourceDriverState::new(machine),
+                    copying: ItemCopying::new(places.clone(), files.history.counter(), waker),
+                    files,
                     looking,
                     admissions: Vec::new(),
                     strangers: ForeignWriters::begin(settings, &places, waker, true),
                     verification: SourceVerification::new(verification::setup(
                         settings, &places, waker,
                     )),
-                    places,
                     sessions,
                     directories: rfs.directories.iter().map(|dir| dir.dir.clone()).collect(),
                     write: rfs.write,
@@ -172,18 +163,12 @@ impl SourceDataPath {
                     free: Vec::new(),
                     next_ticket: 0,
                     closing: None,
-                    cover: DirtySelection::default(),
-                    links: LinkIndex::default(),
                     trust: settings.trust.clone(),
-                    flushing: Flushing::new(ring),
-                    syncer,
-                    encoder: ChangeEncoder::default(),
+                    flushing: Flushing::new(FlushRing::new(waker)),
+                    syncer: HelperThread::new("havre-sync", Arc::clone(waker)),
                     shipping: Shipping::default(),
                     peer: TargetConnection::new(settings.link()),
                     cork: StreamCork::default(),
-                    copying,
-                    news: Vec::new(),
-                    finished: Vec::new(),
                     settle_at: Some(clock::now() + SETTLE_PERIOD),
                     mounts: File::open("/proc/self/mountinfo").ok(),
                     gone: Vec::new(),
@@ -201,20 +186,9 @@ impl SourceDataPath {
         }
     }
 
-    #[expect(clippy::type_complexity, reason = "the parts of one value that is made next")]
-    fn prepare(
+    fn mount(
         settings: &VolumeSettings,
-        waker: &Arc<Waker>,
-    ) -> Result<
-        (
-            Vec<FuseSession>,
-            ReplicatedDirectories,
-            FlushRing,
-            HelperThread<SourceReport>,
-            ItemCopying,
-        ),
-        String,
-    > {
+    ) -> Result<(Vec<FuseSession>, ReplicatedDirectories), String> {
         let mut sessions = Vec::new();
         let mut roots = Vec::new();
         for (index, config) in settings.rfs.directories.iter().enumerate() {
@@ -231,11 +205,7 @@ impl SourceDataPath {
             session.exclude(excluded);
             sessions.push(session);
         }
-        let places = ReplicatedDirectories::new(roots);
-        let ring = FlushRing::new(waker);
-        let syncer = HelperThread::new("havre-sync", Arc::clone(waker));
-        let copying = ItemCopying::new(places.clone(), waker);
-        Ok((sessions, places, ring, syncer, copying))
+        Ok((sessions, ReplicatedDirectories::new(roots)))
     }
 
     /// Bytes of frames that the target has not received.
@@ -244,35 +214,21 @@ impl SourceDataPath {
         self.shipping.kept_bytes()
     }
 
-    /// Takes an order of the control loop; its end is in `finished`.
-    pub(super) fn order(&mut self, op: OpId, order: SourceOrder) {
-        if matches!(order, SourceOrder::Close { .. }) {
-            self.closing = Some((op, order));
-            return self.write_back();
-        }
-        if matches!(order, SourceOrder::Admit { .. })
-            && let Err(error) = self.peer.listen()
-        {
-            self.finished.push((op, Outcome::Failed(error)));
-            return;
-        }
-        if matches!(order, SourceOrder::Admit { .. }) && self.looking.is_some() {
-            self.admissions.push((op, order));
-            return self.finished.push((op, Outcome::Done));
-        }
-        self.input(SourceInput::Order { op, order });
-        self.run();
+    /// Something else than the application has changed what lies under these marks.
+    fn marked(&mut self, marks: Vec<MarkId>, reason: String) {
+        marks.iter().for_each(|mark| self.files.history.doubt(*mark));
+        self.tell(SourceInput::Marked { marks, reason });
     }
 
     /// Marks what others changed before the start, once that is known, and then admits the target.
     fn take_unseen(&mut self) -> bool {
         let Some(looking) = &self.looking else { return false };
-        let Some(marks) = looking.ended(&mut self.table) else { return false };
+        let Some(marks) = looking.ended(&mut self.files.dirty) else { return false };
         self.looking = None;
         let reason = "others have changed this copy".to_owned();
         self.marked(marks, reason);
         for (op, order) in std::mem::take(&mut self.admissions) {
-            self.input(SourceInput::Order { op, order });
+            self.tell(SourceInput::Order { op, order });
         }
         self.run();
         true
@@ -280,7 +236,7 @@ impl SourceDataPath {
 
     /// Ends: unmounts, and gives the marks back.
     pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
-        self.strangers.end(&mut self.table);
+        self.strangers.end(&mut self.files.dirty);
         for (_, pending) in self.pending.drain() {
             let (root, applied) = match pending {
                 PendingOperation::Waiting(root, operation, _)
@@ -296,7 +252,7 @@ impl SourceDataPath {
             self.sessions[usize::from(root)].files().reply(applied);
         }
         settings.rfs.directories.iter().for_each(|dir| mounting::close(settings, &dir.dir, true));
-        self.table
+        self.files.dirty
     }
 
     /// Descriptors to poll for reading besides those of [`peer_poll`](Self::peer_poll).
@@ -313,7 +269,7 @@ impl SourceDataPath {
 
     /// When [`turn`](Self::turn) must be called even if nothing happens.
     pub(super) fn deadline(&self) -> Instant {
-        let machine = self.machine.deadline().unwrap_or(Instant::FAR_FUTURE);
+        let machine = self.state.machine.deadline().unwrap_or(Instant::FAR_FUTURE);
         let machine = machine.min(self.copying.paused_until.unwrap_or(machine));
         let machine = machine.min(self.verification.deadline().unwrap_or(machine));
         machine.min(self.settle_at.unwrap_or(machine)).min(self.peer.deadline())
@@ -341,20 +297,15 @@ impl SourceDataPath {
         active |= self.take_reports();
         active |= self.take_unseen() | self.take_strangers();
         active |= self.take_peer();
-        if self.closing.is_some() && self.machine.is_held_up() {
+        if self.closing.is_some() && self.state.machine.is_held_up() {
             // Otherwise the kernel's cache would wait for a target that is gone, and the end for
             // the cache.
             self.input(SourceInput::Part);
-            self.run();
         }
         let now = clock::now();
 
         active |= self.take_copied(now) | self.go_on_verifying(now);
-        let late = self.machine.deadline().is_some_and(|deadline| deadline <= now);
-        if late {
-            self.machine.handle_timeout(now, &mut self.out);
-            self.run();
-        }
+        let late = self.handle_timeout(now);
         if self.settle_at.is_some_and(|at| at <= now) {
             self.settle_at = None;
             self.settle_times();
@@ -362,7 +313,7 @@ impl SourceDataPath {
             self.settle_at = Some(now + SETTLE_PERIOD);
         }
         self.start_copies();
-        if self.machine.awaits_target() || !self.cork.holds(now) {
+        if self.state.machine.awaits_target() || !self.cork.holds(now) {
             self.flush_peer();
         }
         active | self.start_flushes()
@@ -376,15 +327,6 @@ impl SourceDataPath {
             files.reply(applied);
             return;
         };
-        let mut scene = SelectionContext {
-            table: &mut self.table,
-            places: &self.places,
-            files: self.sessions[usize::from(root)].files(),
-            links: &mut self.links,
-            root,
-            alone: matches!(self.machine.mode(), SourceMode::Solo | SourceMode::Orphaned),
-        };
-        let marks = self.cover.marks(&mut scene, operation.in_directory(root));
         let only_barrier = operation.changes().iter().all(ReplicatedChange::is_barrier);
         let expects_barrier = self.flushing.expects_barrier(root, &operation);
         let kind = match (operation.is_barrier(), only_barrier) {
@@ -394,11 +336,11 @@ impl SourceDataPath {
             (false, _) => SourceRequestKind::Change,
         };
         self.flushing.hurried = expects_barrier.then_some(ticket);
-        let bytes = u32::try_from(operation.payload().len()).unwrap_or(u32::MAX);
-        self.note_submitted(marks);
-        self.pending.insert(ticket, PendingOperation::Waiting(root, operation, marks));
-        self.input(SourceInput::Submit { ticket, change: SourceRequest { kind, bytes, marks } });
-        self.run();
+        let files = self.sessions[usize::from(root)].files();
+        let change =
+            self.files.request(&self.state.machine, files, operation.in_directory(root), kind);
+        self.pending.insert(ticket, PendingOperation::Waiting(root, operation, change.marks));
+        self.input(SourceInput::Submit { ticket, change });
     }
 
     fn new_ticket(&mut self) -> Option<RequestTicket> {
@@ -409,89 +351,17 @@ impl SourceDataPath {
         })
     }
 
-    fn input(&mut self, input: SourceInput) {
-        self.machine.handle(clock::now(), input, &mut self.out);
-    }
-
-    /// Carries out every order, and those that follow from them.
-    fn run(&mut self) {
-        while !self.out.is_empty() {
-            let orders: Vec<SourceAction> = self.out.drain().collect();
-            for order in orders {
-                self.act(order);
-            }
-        }
-        let returned = self.shipping.drop_received(self.machine.received());
-        self.give_back(returned);
-    }
-
-    fn act(&mut self, order: SourceAction) {
-        match order {
-            SourceAction::PersistMarks { batch, marks } => {
-                self.tell_marks(&marks, false);
-                let result = self.table.persist(&marks);
-                self.input(SourceInput::MarksPersisted { batch, result });
-            }
-            SourceAction::TellMarks { marks } => self.tell_marks(&marks, false),
-            SourceAction::ClearMarks { marks } => {
-                marks.iter().for_each(|mark| self.copying.changes.forget(*mark));
-                self.tell_marks(&marks, true);
-                self.table.clear(&marks);
-            }
-            SourceAction::Apply { ticket } => self.apply(ticket),
-            SourceAction::Flush { ticket } => self.flush(ticket),
-            SourceAction::Ship { ticket, seq, sync } => self.ship(ticket, seq, sync),
-            SourceAction::Complete { ticket, verdict } => self.complete(ticket, verdict),
-            SourceAction::SyncAll => self.sync_all(),
-            SourceAction::Send(mut message) => {
-                if let ToTarget::Progress(counted) = &mut message {
-                    *counted = self.copying.progress(*counted);
-                }
-                self.cork.pull();
-                self.shipping.send(&message, &mut self.peer);
-            }
-            SourceAction::ShipItem { seq, .. } => self.ship_step(seq),
-            SourceAction::Resend { after } => self.shipping.resend(after, &mut self.peer),
-            SourceAction::Discard => {
-                self.encoder.discard();
-                let returned = self.shipping.discard();
-                self.give_back(returned);
-                self.copying.end_round();
-            }
-            SourceAction::CopyItem { item } => self.copy_item(item),
-            SourceAction::Enumerate { .. } => self.enumerate(),
-            SourceAction::Disconnect => self.peer.disconnect(),
-            SourceAction::News(VolumeNews::Progress(counted)) => {
-                self.news.push(VolumeNews::Progress(self.copying.progress(counted)));
-            }
-            SourceAction::News(news) => {
-                if matches!(news, VolumeNews::CaughtUp { .. }) {
-                    self.table.void_hints();
-                    self.copying.end_round();
-                }
-                self.news.push(news);
-            }
-            SourceAction::Finished { op, outcome } => self.finished.push((op, outcome)),
-        }
-    }
-
-    fn apply(&mut self, ticket: RequestTicket) {
+    fn apply_operation(&mut self, ticket: RequestTicket) {
+        use ReplicatedChange::{Link, LinkOpen, Rename};
         let Some(PendingOperation::Waiting(root, operation, marks)) = self.pending.remove(&ticket)
         else {
             unreachable!("a change is applied once");
         };
         let files = self.sessions[usize::from(root)].files();
-        if self.machine.ships() {
-            self.encoder.before(
-                ticket,
-                operation.in_directory(root),
-                files,
-                &mut self.links,
-                &self.places,
-            );
+        if self.state.machine.ships() {
+            self.files.before_shipped_change(ticket, operation.in_directory(root), files);
         }
         let applied = files.apply(operation);
-        self.note_applied(marks, applied.operation().in_directory(root));
         self.flushing.changed();
         let ended = match (applied.error(), applied.changes().is_empty()) {
             (None, _) => ApplyOutcome::Changed,
@@ -499,23 +369,30 @@ impl SourceDataPath {
             (Some(error), false) if is_disk_failure(&error.into()) => ApplyOutcome::DiskFailed,
             (Some(_), false) => ApplyOutcome::Unsure,
         };
-        if ended != ApplyOutcome::Changed {
-            self.encoder.forget(ticket);
-        } else if self.machine.ships() {
-            self.note_time(ticket, root, &applied);
-            self.encoder.cross(ticket, applied.changes(), &self.places);
+        let changes = (ended == ApplyOutcome::Changed).then(|| applied.changes());
+        let is_shipped = changes.is_some() && self.state.machine.ships();
+        let modified = is_shipped.then(|| self.time_to_ship(root, &applied)).flatten();
+        let operation = applied.operation().in_directory(root);
+        if operation
+            .changes
+            .iter()
+            .any(|it| matches!(it, Rename { .. } | Link { .. } | LinkOpen { .. }))
+        {
+            self.verification.names_moved();
         }
+        let change = AppliedChange { ticket, marks, operation, changes, modified };
+        self.files.applied(&self.state.machine, change);
         self.pending.insert(ticket, PendingOperation::Done(root, applied));
         if ended == ApplyOutcome::Changed {
             self.hurry(ticket);
         }
-        self.input(SourceInput::Applied { ticket, applied: ended });
+        self.tell(SourceInput::Applied { ticket, applied: ended });
         if ended == ApplyOutcome::Unsure {
-            self.lose_peer("an operation failed halfway");
+            self.give_up_stream("an operation failed halfway".into());
         }
     }
 
-    fn note_time(&mut self, ticket: RequestTicket, root: u8, applied: &AppliedOperation) {
+    fn time_to_ship(&mut self, root: u8, applied: &AppliedOperation) -> Option<(FileId, FileTime)> {
         let sets = |change: &ReplicatedChange| matches!(change, ReplicatedChange::SetTimes { .. });
         // With the write-back cache the kernel keeps the times of written files and reports them
         // later.
@@ -523,20 +400,17 @@ impl SourceDataPath {
             self.write == WriteMode::Back && matches!(change, ReplicatedChange::Write { .. })
         };
         let changes = applied.changes();
-        let Some(file) = applied.operation().file() else { return };
+        let file = applied.operation().file()?;
         if changes.iter().any(sets) || changes.iter().all(told_later) {
-            return;
+            return None;
         }
         let files = self.sessions[usize::from(root)].files();
-        let stat = files.descriptor(file.id).and_then(|open| rustix::fs::fstat(open).ok());
-        if let Some(stat) = stat {
-            let nanoseconds = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
-            let modified = FileTime { seconds: stat.st_mtime, nanoseconds };
-            self.encoder.after(ticket, root, file.id, modified);
-        }
+        let stat = rustix::fs::fstat(files.descriptor(file.id)?).ok()?;
+        let nanoseconds = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
+        Some((file.id, FileTime { seconds: stat.st_mtime, nanoseconds }))
     }
 
-    fn complete(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
+    fn reply(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
         let error = match verdict {
             RequestVerdict::AsApplied => None,
             RequestVerdict::Fenced | RequestVerdict::LocalFailure => Some(Errno::IO),
@@ -563,7 +437,7 @@ impl SourceDataPath {
         let mut active = false;
         while let Some(report) = self.syncer.result() {
             match report {
-                SourceReport::Synced(ok) => self.input(SourceInput::Synced { ok }),
+                SourceReport::Synced(ok) => self.tell(SourceInput::Synced { ok }),
                 SourceReport::WrittenBack => self.close(),
             }
             active = true;

@@ -1,35 +1,34 @@
-//! The target's half of a data path: follows a source, carries out the orders of
-//! `havre_core::replication::target`.
+//! Replicated directories in the role of target: the socket and threads around
+//! `havre_replication::files::target`.
 //!
 //! While it follows, the directory is read-only for everybody else: a read-only bind mount lies
 //! over it, so that readers see what is replicated at once and without this process; changes go
 //! through descriptors opened before. What arrives in one batch is acknowledged first and carried
 //! out then; syncs run beside.
 
-use std::{
-    collections::VecDeque,
-    ops::Range,
-    os::fd::{BorrowedFd, OwnedFd},
-    sync::Arc,
-};
+use std::{collections::VecDeque, ops::Range, os::fd::BorrowedFd, sync::Arc};
 
 use havre_core::{
-    effect::{Outcome, VolumeNews},
+    effect::VolumeNews,
     generation::Generation,
-    ids::{OpId, Seq},
-    machine::{Machine as _, Out, earliest},
+    ids::Seq,
+    machine::{Machine as _, earliest},
     replication::{
         intent::MarkId,
-        item::{MarkedItem, ResyncStep},
-        record::{FileId, ReplicatedChange},
         stream::{ItemKey, StreamElement, ToSource, ToTarget, split_frame},
-        target::{ReplicationTarget, TargetAction, TargetConfig, TargetInput, TargetOrder},
+        target::{ReplicationTarget, TargetConfig, TargetInput},
     },
     time::Instant,
 };
-use havre_replication::files::{
-    apply::ChangeApplier, directories::ReplicatedDirectories, dirty_set::DirtySet,
-    exclusions::ExcludedEntries, resync::ResyncTarget,
+use havre_replication::{
+    driver::{TargetDriver, TargetDriverState, TargetLink},
+    files::{
+        apply::ChangeApplier,
+        directories::ReplicatedDirectories,
+        dirty_set::DirtySet,
+        exclusions::ExcludedEntries,
+        target::{ElementFailure, FileTarget, UnflushedFile},
+    },
 };
 use havre_runtime::{
     verification::TargetVerification,
@@ -41,13 +40,12 @@ use havre_runtime::{
 };
 use rustix::event::PollFd;
 
-mod dirty;
 pub(super) mod duty;
 mod marks;
 mod quarantine;
 mod strangers;
 
-use self::{dirty::Dirty, marks::MarksSearch, quarantine::TargetQuarantine};
+use self::{marks::MarksSearch, quarantine::TargetQuarantine};
 use super::{
     fs::{descriptor, root_handle},
     readonly,
@@ -73,22 +71,15 @@ struct WaitingElement {
 
 /// A data path that is target.
 pub(super) struct TargetDataPath {
-    machine: ReplicationTarget,
-    out: Out<TargetAction>,
-    table: DirtySet,
+    state: TargetDriverState,
+    files: FileTarget,
     /// The search for what others changed before the start. No connection is made before it ends.
     looking: Option<BackgroundSearch>,
     strangers: ForeignWriters,
-    applier: ChangeApplier,
-    fixer: ResyncTarget,
     quarantine: TargetQuarantine,
     settings: VolumeSettings,
     peer: SourceConnection,
     waiting: VecDeque<WaitingElement>,
-    due: VecDeque<Seq>,
-    /// Marks of the source that must be durable here before the elements in `due` are carried out.
-    unsaved: Vec<MarkId>,
-    dirty: Dirty,
     ring: FlushRing,
     flushes: usize,
     flushes_ok: bool,
@@ -96,8 +87,6 @@ pub(super) struct TargetDataPath {
     syncer: HelperThread<bool>,
     marks_search: MarksSearch,
     verification: TargetVerification,
-    pub(super) news: Vec<VolumeNews>,
-    pub(super) finished: Vec<(OpId, Outcome)>,
 }
 
 impl TargetDataPath {
@@ -136,10 +125,10 @@ impl TargetDataPath {
             generation,
             answer_timeout: ANSWER_LIMIT,
         };
+        let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
+        state.reports.events = repair.unwrap_or_default();
         Ok(Self {
-            machine: ReplicationTarget::new(config, clock::now()),
-            out: Out::new(),
-            table,
+            state,
             looking,
             strangers: ForeignWriters::begin(settings, applier.places(), waker, false),
             verification: TargetVerification::new(verification::setup(
@@ -147,23 +136,17 @@ impl TargetDataPath {
                 applier.places(),
                 waker,
             )),
-            applier,
-            fixer: ResyncTarget::default(),
+            files: FileTarget::new(table, applier),
             quarantine,
             settings: settings.clone(),
             peer: SourceConnection::new(settings.link()),
             waiting: VecDeque::new(),
-            due: VecDeque::new(),
-            unsaved: Vec::new(),
-            dirty: Dirty::default(),
             ring,
             flushes: 0,
             flushes_ok: true,
             pace: SyncPace::default(),
             syncer,
             marks_search: MarksSearch::new(waker),
-            news: repair.unwrap_or_default(),
-            finished: Vec::new(),
         })
     }
 
@@ -183,20 +166,14 @@ impl TargetDataPath {
     }
 
     pub(super) fn places(&mut self) -> &ReplicatedDirectories {
-        self.applier.places()
-    }
-
-    /// Takes an order of the control loop; its end is in `finished`.
-    pub(super) fn order(&mut self, op: OpId, order: TargetOrder) {
-        self.input(TargetInput::Order { op, order });
-        self.run();
+        self.files.applier.places()
     }
 
     /// Ends: uncovers the directories, and gives the marks back.
     pub(super) fn end(mut self) -> DirtySet {
-        self.strangers.end(&mut self.table);
+        self.strangers.end(&mut self.files.dirty);
         self.settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
-        self.table
+        self.files.dirty
     }
 
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
@@ -208,7 +185,7 @@ impl TargetDataPath {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        let machine = self.machine.deadline().filter(|_| !self.waits());
+        let machine = self.state.machine.deadline().filter(|_| !self.waits());
         let machine = earliest(machine, self.quarantine.deadline());
         earliest(machine, self.peer.deadline()).unwrap_or(Instant::FAR_FUTURE)
     }
@@ -219,12 +196,11 @@ impl TargetDataPath {
         let mut active =
             self.take_strangers() | self.turn_quarantine(now) | self.take_searched_marks();
         if let Some(looking) = &self.looking {
-            let ended = looking.ended(&mut self.table).is_some();
+            let ended = looking.ended(&mut self.files.dirty).is_some();
             self.looking.take_if(|_| ended);
             active |= ended;
-        } else if !self.waits() && self.machine.deadline().is_some_and(|deadline| deadline <= now) {
-            self.machine.handle_timeout(now, &mut self.out);
-            self.run();
+        } else if !self.waits() {
+            self.handle_timeout(now);
         }
         active |= self.take_peer(now);
         while let Some((_, result)) = self.ring.completed() {
@@ -232,18 +208,17 @@ impl TargetDataPath {
             self.flushes -= 1;
             self.flushes_ok &= self.settings.trust.heed(result).is_ok();
             if self.flushes == 0 {
-                let ok = self.flushes_ok;
-                self.synced(ok);
+                self.input(TargetInput::Synced { ok: self.flushes_ok });
             }
         }
         while let Some(ok) = self.syncer.result() {
             active = true;
-            self.synced(ok);
+            self.input(TargetInput::Synced { ok });
         }
         while let Some(answer) = self.verification.next_answer() {
             self.peer.send(&answer);
         }
-        self.news.extend(self.verification.news.take());
+        self.state.reports.events.extend(self.verification.news.take());
         self.flush();
         if let Err(error) = self.ring.submit() {
             tracing::error!(%error, "the disk ring takes nothing");
@@ -251,79 +226,13 @@ impl TargetDataPath {
         active
     }
 
-    fn input(&mut self, input: TargetInput) {
-        self.machine.handle(clock::now(), input, &mut self.out);
-    }
-
-    fn run(&mut self) {
-        while !self.out.is_empty() {
-            let orders: Vec<TargetAction> = self.out.drain().collect();
-            for order in orders {
-                self.act(order);
-            }
-        }
-    }
-
-    fn act(&mut self, order: TargetAction) {
-        match order {
-            TargetAction::Connect => {
-                self.marks_search.cancel();
-                if let Err(reason) = self.peer.connect(clock::now()) {
-                    self.input(TargetInput::Disconnected { reason });
-                }
-            }
-            TargetAction::Disconnect => {
-                self.marks_search.cancel();
-                self.peer.disconnect(clock::now());
-            }
-            TargetAction::Send(message) => self.peer.send(&message),
-            TargetAction::SendMarks => {
-                // A new stream: nothing of the last one is bound, compared or kept.
-                self.applier.unbind_all();
-                self.begin_stream();
-            }
-            TargetAction::ForgetMarks => self.table.clear_all(),
-            TargetAction::Mark(items) => {
-                let marks = self.marks_of(&items);
-                self.unsaved.extend(marks);
-            }
-            TargetAction::Unmark(items) => {
-                let marks = self.marks_of(&items);
-                self.table.clear_told(&marks);
-            }
-            TargetAction::Apply { seq } => self.due.push_back(seq),
-            TargetAction::SyncAll => self.sync_all(),
-            TargetAction::News(news) => {
-                match news {
-                    VolumeNews::CaughtUp { .. } => self.caught_up(),
-                    VolumeNews::PeerLost { .. } | VolumeNews::Failed { .. } => {
-                        self.report_quarantine();
-                    }
-                    _ => {}
-                }
-                self.news.push(news);
-            }
-            TargetAction::Finished { op, outcome } => self.finished.push((op, outcome)),
-        }
-    }
-
-    fn caught_up(&mut self) {
-        self.settings.trust.restore();
-        self.table.resync_ended();
-        self.end_quarantine();
-    }
-
-    fn marks_of(&mut self, items: &[ItemKey]) -> Vec<MarkId> {
-        let items = items.iter().map(|item| MarkedItem::decode(&item.0));
-        let marks = items.map(|item| item.map_or(MarkId::EVERYTHING, |item| self.table.id(item)));
-        marks.collect()
-    }
-
     fn lose(&mut self, reason: &str) {
         self.peer.drop_connection();
         self.input(TargetInput::Disconnected { reason: reason.to_owned() });
-        self.run();
-        assert!(self.due.is_empty(), "what has arrived is carried out before a loss is noticed");
+        assert!(
+            self.waiting.is_empty(),
+            "what has arrived is carried out before a loss is noticed"
+        );
     }
 
     fn flush(&mut self) {
@@ -337,7 +246,6 @@ impl TargetDataPath {
             Ok(FromSource::Nothing) => return false,
             Ok(FromSource::Established) => {
                 self.input(TargetInput::Connected);
-                self.run();
             }
             Ok(FromSource::Bytes) => self.take_batch(),
             Err(reason) => self.lose(&reason),
@@ -348,8 +256,8 @@ impl TargetDataPath {
     /// Takes everything that has arrived, acknowledges it, then carries it out.
     fn take_batch(&mut self) {
         let Some(connection) = &mut self.peer.connection else { return };
-        let input = connection.take_input();
-        let mut used = 0;
+        let (input, arrived) = connection.lend_input();
+        let mut used = arrived.start;
         let mut fault = None;
         while self.peer.connection.is_some() {
             match split_frame::<ToTarget>(&input[used..]) {
@@ -366,18 +274,16 @@ impl TargetDataPath {
             }
         }
         // Before the acknowledgement, so that the copy shows a change right after its barrier.
-        let saved = self.save_marks();
+        let saved = self.files.save_marks();
         self.input(TargetInput::BatchEnd);
-        self.run();
         if let Err(error) = self.peer.flush() {
             // Acted on below, after what has arrived was carried out with its bytes.
             fault.get_or_insert(error);
         }
         self.apply_due(&input, saved);
         self.input(TargetInput::BatchEnd);
-        self.run();
         if let Some(connection) = &mut self.peer.connection {
-            connection.give_back(input, used);
+            connection.return_input(input, used - arrived.start);
         }
         if let Some(fault) = fault {
             self.lose(&fault);
@@ -387,14 +293,8 @@ impl TargetDataPath {
     fn take_message(&mut self, message: ToTarget, payload: Range<usize>) {
         match message {
             ToTarget::Element { seq, element } => {
-                let kind = (&element).into();
-                let before = self.due.len();
-                self.waiting.push_back(WaitingElement { seq, element, payload });
-                self.input(TargetInput::Received { seq, kind });
-                self.run();
-                if self.due.len() == before {
-                    // Received already, or out of turn.
-                    self.waiting.pop_back();
+                if self.accepts(seq, &element) {
+                    self.waiting.push_back(WaitingElement { seq, element, payload });
                 }
             }
             ToTarget::Sizes(sizes) => self.compare_sizes(&sizes),
@@ -403,112 +303,117 @@ impl TargetDataPath {
                     self.quarantine.protocol = protocol;
                 }
                 self.input(TargetInput::Message(other));
-                self.run();
             }
         }
-    }
-
-    fn save_marks(&mut self) -> Result<(), String> {
-        let marks = std::mem::take(&mut self.unsaved);
-        let saved = if marks.is_empty() { Ok(()) } else { self.table.persist_told(&marks) };
-        saved.map_err(|error| format!("the mark log cannot be written: {error}"))
     }
 
     /// `saved`: whether the marks of these elements are durable.
     fn apply_due(&mut self, input: &[u8], saved: Result<(), String>) {
-        while let Some(seq) = self.due.pop_front() {
-            let Some(waiting) = self.waiting.pop_front() else { return };
-            assert_eq!(waiting.seq, seq, "elements are carried out in order");
+        while let Some(waiting) = self.waiting.pop_front() {
             let payload = input.get(waiting.payload.clone()).unwrap_or_default();
             let result = saved.clone().and_then(|()| self.carry_out(&waiting.element, payload));
-            self.input(TargetInput::Applied { seq, result });
-            self.run();
+            self.input(TargetInput::Applied { seq: waiting.seq, result });
         }
         if let Err(error) = saved {
-            self.input(TargetInput::Spoiled { error });
+            self.tell(TargetInput::Spoiled { error });
         }
     }
 
     fn carry_out(&mut self, element: &StreamElement, payload: &[u8]) -> Result<(), String> {
-        match element {
-            StreamElement::Change { change, .. } => self.apply_changes(change, payload),
-            StreamElement::Item { item, body } => {
-                if let Some(refusal) = self.quarantine.refusal() {
-                    return Err(refusal);
-                }
-                self.dirty.everything = true;
-                let step = ResyncStep::decode(body).map_err(|error| error.to_string())?;
-                let places = self.applier.places();
-                let answer =
-                    self.fixer.step(places, &mut self.table, &step, payload).map_err(|error| {
-                        let question = self.ask_for_room(&error);
-                        question.unwrap_or_else(|| {
-                            let at =
-                                step.places()[0].map_or(String::new(), |at| format!(" at {at}"));
-                            self.disk(&error, format!("resynchronisation: {error}{at}"))
-                        })
-                    })?;
-                if let Some(answer) = answer {
-                    self.peer.send(&ToSource::Answer { item: item.clone(), body: answer.encode() });
-                }
-                Ok(())
-            }
+        let answer = match element {
             StreamElement::Verify(body) => {
-                if let Some(question) = self.verification.take(body)? {
-                    self.peer.send(&self.verification.answer_now(question));
-                }
-                Ok(())
+                self.verification.take(body)?.map(|question| self.verification.answer_now(question))
             }
-            StreamElement::SyncPoint | StreamElement::CaughtUp { .. } => Ok(()),
+            _ => {
+                let is_step = matches!(element, StreamElement::Item { .. });
+                is_step.then(|| self.quarantine.refusal()).flatten().map_or(Ok(()), Err)?;
+                self.files.carry_out(element, payload).map_err(|failure| self.in_words(failure))?
+            }
+        };
+        answer.iter().for_each(|answer| self.peer.send(answer));
+        Ok(())
+    }
+
+    fn in_words(&mut self, ElementFailure { text, cause }: ElementFailure) -> String {
+        let Some(error) = cause else { return text };
+        let question = self.ask_for_room(&error);
+        question.unwrap_or_else(|| usable::disk_in_words(&self.settings, &error, text))
+    }
+
+    fn flush_files(&mut self, files: &[UnflushedFile]) {
+        if let [only] = files
+            && self.pace.allows()
+        {
+            let begun = std::time::Instant::now();
+            let ok = self.settings.trust.sync_file(descriptor(&*only.file), only.only_data).is_ok();
+            self.pace.took(begun.elapsed());
+            return self.tell(TargetInput::Synced { ok });
+        }
+        self.flushes_ok = true;
+        for (UnflushedFile { file, only_data }, token) in files.iter().zip(0..) {
+            match self.ring.flush(token, Arc::clone(descriptor(&**file)), *only_data) {
+                Ok(()) => self.flushes += 1,
+                Err(_) => self.flushes_ok = false,
+            }
+        }
+        if self.flushes == 0 {
+            self.tell(TargetInput::Synced { ok: self.flushes_ok });
         }
     }
+}
 
-    fn disk(&self, error: &std::io::Error, otherwise: String) -> String {
-        usable::disk_in_words(&self.settings, error, otherwise)
+impl TargetLink for TargetDataPath {
+    fn connect(&mut self, now: Instant) -> Result<(), String> {
+        self.marks_search.cancel();
+        self.peer.connect(now)
     }
 
-    fn apply_changes(&mut self, mut bytes: &[u8], payload: &[u8]) -> Result<(), String> {
-        while !bytes.is_empty() {
-            let (change, used) =
-                ReplicatedChange::decode(bytes).map_err(|error| error.to_string())?;
-            bytes = &bytes[used..];
-            self.dirty.note(&change);
-            let len = change.payload_len() as usize;
-            let payload = if len > 0 { payload } else { &[] };
-            let applied = self.applier.apply(&change, payload);
-            applied.map_err(|error| self.disk(&error.source, error.to_string()))?;
-        }
-        self.applier.mark_leftovers(&mut self.table)
+    fn send(&mut self, message: &ToSource) {
+        self.peer.send(message);
     }
 
-    /// Makes what was carried out durable: a few files by themselves, or everything.
+    fn disconnect(&mut self, now: Instant) {
+        self.marks_search.cancel();
+        self.peer.disconnect(now);
+    }
+}
+
+impl TargetDriver for TargetDataPath {
+    fn state(&mut self) -> &mut TargetDriverState {
+        &mut self.state
+    }
+
+    fn link(&mut self) -> &mut impl TargetLink {
+        self
+    }
+
+    fn now(&self) -> Instant {
+        clock::now()
+    }
+
+    fn begin_stream(&mut self) {
+        // Nothing of the last stream is bound, compared or kept.
+        self.files.applier.unbind_all();
+        self.compare_copies();
+    }
+
+    fn forget_marks(&mut self) {
+        self.files.dirty.clear_all();
+    }
+
+    fn mark(&mut self, items: &[ItemKey]) {
+        self.files.mark(items);
+    }
+
+    fn unmark(&mut self, items: &[ItemKey]) {
+        self.files.unmark(items);
+    }
+
     fn sync_all(&mut self) {
-        let dirty = std::mem::take(&mut self.dirty);
-        if dirty.is_few() {
-            self.flushes_ok = true;
-            if let [only] = &dirty.files[..]
-                && self.pace.allows()
-                && let Some(file) = self.descriptor_of(only.id)
-            {
-                let begun = std::time::Instant::now();
-                let ok = self.settings.trust.sync_file(&file, only.only_data).is_ok();
-                self.pace.took(begun.elapsed());
-                return self.input(TargetInput::Synced { ok });
-            }
-            for (token, dirty) in dirty.files.iter().enumerate() {
-                let Some(file) = self.descriptor_of(dirty.id) else { continue };
-                match self.ring.flush(token as u64, file, dirty.only_data) {
-                    Ok(()) => self.flushes += 1,
-                    Err(_) => self.flushes_ok = false,
-                }
-            }
-            if self.flushes == 0 {
-                let ok = self.flushes_ok;
-                self.input(TargetInput::Synced { ok });
-            }
-            return;
+        if let Some(files) = self.files.take_unflushed() {
+            return self.flush_files(&files);
         }
-        let places = self.applier.places().clone();
+        let places = self.files.applier.places().clone();
         let trust = self.settings.trust.clone();
         self.syncer.run(move |results| {
             let ok = trust.sync_everything(&places).is_ok();
@@ -517,12 +422,15 @@ impl TargetDataPath {
         });
     }
 
-    fn descriptor_of(&self, id: FileId) -> Option<Arc<OwnedFd>> {
-        Some(Arc::clone(descriptor(&*self.applier.file(id).ok()??)))
-    }
-
-    fn synced(&mut self, ok: bool) {
-        self.input(TargetInput::Synced { ok });
-        self.run();
+    fn observe(&mut self, event: &VolumeNews) {
+        match event {
+            VolumeNews::CaughtUp { .. } => {
+                self.settings.trust.restore();
+                self.files.dirty.resync_ended();
+                self.end_quarantine();
+            }
+            VolumeNews::PeerLost { .. } | VolumeNews::Failed { .. } => self.report_quarantine(),
+            _ => {}
+        }
     }
 }

@@ -1,12 +1,5 @@
 //! The thread of one module's data path: role, loop, and the way in for the control loop.
 //!
-//! ```text
-//!            Serve                    Follow
-//!   source <------- idle ---------------------> target
-//!      |             ^                             |
-//!      |---- Close --|-------- Close --------------|
-//!      ^------------------- Serve -----------------|   (everything received is durable first)
-//! ```
 //! The loop takes what is ready from every descriptor, spins for a moment when it was busy, then
 //! sleeps in `poll`.
 
@@ -22,12 +15,14 @@ use std::{
 
 use havre_core::{
     effect::{Outcome, StorageProbe, VolumeNews, VolumeRequest},
-    ids::{ModuleId, OpId},
-    replication::{source::SourceOrder, target::TargetOrder},
+    ids::ModuleId,
     status::StorageTarget,
     time::Instant,
 };
-use havre_replication::files::dirty_set::DirtySet;
+use havre_replication::{
+    driver::{DataPathDriver, DataPathRole, DataPathRoles},
+    files::dirty_set::DirtySet,
+};
 use havre_runtime::{server::on_a_thread, storage::DiskProbe, volume::idle::IdlePolling};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, oneshot};
@@ -130,30 +125,12 @@ pub fn start(
     }
     let (own, probed) = (Arc::clone(&waker), Arc::clone(&directories));
     let thread = std::thread::Builder::new().name(name).spawn(move || {
-        let (role, labels) =
-            (Some(DataPathRole::Idle { table: None }), CopyLabels::of(&settings, &own));
-        VolumeThread {
-            settings,
-            waker: own,
-            orders,
-            news,
-            role,
-            labels,
-            probed,
-            asked: None,
-            next_op: 0,
-        }
-        .run();
+        let (roles, labels) = (DataPathRoles::default(), CopyLabels::of(&settings, &own));
+        VolumeThread { settings, waker: own, orders, news, roles, table: None, labels, probed }
+            .run();
     })?;
     let thread = Some(thread);
     Ok((VolumeHandle { module, directories, mounts_outlived, control, waker, thread }, receiver))
-}
-
-#[expect(clippy::large_enum_variant, reason = "there is one role in a thread")]
-enum DataPathRole {
-    Idle { table: Option<DirtySet> },
-    Source(Box<SourceDataPath>),
-    Target(Box<TargetDataPath>),
 }
 
 /// What the loop does after it has looked at its orders.
@@ -165,43 +142,74 @@ enum LoopDecision {
     Die,
 }
 
-/// An order that has been given to a role.
-struct PendingVolumeRequest {
-    op: OpId,
-    request: VolumeRequest,
-    answer: oneshot::Sender<Outcome>,
-}
-
 struct VolumeThread {
     settings: VolumeSettings,
     waker: Arc<Waker>,
     orders: Receiver<VolumeControl>,
     news: mpsc::UnboundedSender<VolumeNews>,
-    /// `None` only while a role changes.
-    role: Option<DataPathRole>,
+    roles: DataPathRoles<SourceDataPath, TargetDataPath, oneshot::Sender<Outcome>>,
+    /// The dirty regions while there is no role, once they have been read.
+    table: Option<DirtySet>,
     labels: CopyLabels,
     probed: Arc<ProbedDirectories>,
-    asked: Option<PendingVolumeRequest>,
-    next_op: u64,
+}
+
+impl DataPathDriver for VolumeThread {
+    type Source = SourceDataPath;
+    type Target = TargetDataPath;
+    type Asker = oneshot::Sender<Outcome>;
+
+    fn roles(&mut self) -> &mut DataPathRoles<SourceDataPath, TargetDataPath, Self::Asker> {
+        &mut self.roles
+    }
+
+    fn change_role(&mut self, request: &VolumeRequest) -> Option<Outcome> {
+        let changed = match *request {
+            VolumeRequest::Prepare => return Some(self.prepared()),
+            VolumeRequest::Serve { generation, held } => self.become_source(generation, held),
+            VolumeRequest::Follow { generation, keep_aside, full, .. } => {
+                self.become_target(generation, keep_aside, full)
+            }
+            _ if matches!(self.roles.role, DataPathRole::Idle) => {
+                self.end_left_mounts();
+                self.probed.release();
+                Ok(())
+            }
+            _ => {
+                self.leave();
+                Ok(())
+            }
+        };
+        Some(changed.map_or_else(Outcome::Failed, |()| Outcome::Done))
+    }
+
+    fn answer(&mut self, asker: Self::Asker, outcome: Outcome) {
+        // Whoever asked may have gone away.
+        let _ = asker.send(outcome);
+    }
+
+    fn report(&mut self, event: VolumeNews) {
+        // Nobody listens only while the daemon ends.
+        let _ = self.news.send(event);
+    }
 }
 
 impl VolumeThread {
     fn run(mut self) {
-        let mut later = std::collections::VecDeque::new();
         let mut idle = IdlePolling::default();
         loop {
-            match self.take_orders(&mut later) {
+            match self.take_orders() {
                 LoopDecision::GoOn => {}
                 LoopDecision::End => return self.leave(),
                 #[cfg(test)]
                 LoopDecision::Die => return,
             }
-            let mut active = match self.role.as_mut().expect("a role is set between turns") {
-                DataPathRole::Idle { .. } => false,
+            let mut active = match &mut self.roles.role {
+                DataPathRole::Idle => false,
                 DataPathRole::Source(source) => source.turn(),
                 DataPathRole::Target(target) => target.turn(),
             };
-            active |= self.take_results();
+            active |= self.advance();
             let now = clock::now();
             if active {
                 self.labels.touched();
@@ -210,13 +218,13 @@ impl VolumeThread {
             if active {
                 idle.active(now);
             } else if idle.rests(now) {
-                if let Some(DataPathRole::Source(source)) = &mut self.role
+                if let DataPathRole::Source(source) = &mut self.roles.role
                     && source.rest()
                 {
                     continue;
                 }
-                let mounts_changed = self.sleep(!later.is_empty() && self.asked.is_none());
-                if let Some(DataPathRole::Source(source)) = &mut self.role {
+                let mounts_changed = self.sleep();
+                if let DataPathRole::Source(source) = &mut self.roles.role {
                     source.woken();
                     if mounts_changed {
                         source.look_at_mounts();
@@ -229,161 +237,27 @@ impl VolumeThread {
         }
     }
 
-    fn take_orders(
-        &mut self,
-        later: &mut std::collections::VecDeque<(VolumeRequest, oneshot::Sender<Outcome>)>,
-    ) -> LoopDecision {
+    fn take_orders(&mut self) -> LoopDecision {
         loop {
             match self.orders.try_recv() {
-                Ok(VolumeControl::Request(VolumeRequest::Fence, answer)) => {
-                    self.fence();
-                    let _ = answer.send(Outcome::Done);
-                }
-                Ok(VolumeControl::Request(VolumeRequest::Probe(_), answer)) => {
-                    let _ = answer.send(match &self.role {
-                        Some(DataPathRole::Source(source)) => source.machine.probed(clock::now()),
-                        _ => Outcome::Done,
-                    });
-                }
-                Ok(VolumeControl::Request(request, answer)) => later.push_back((request, answer)),
+                Ok(VolumeControl::Request(request, asker)) => self.command(request, asker),
                 Ok(VolumeControl::End) | Err(TryRecvError::Disconnected) => {
                     return LoopDecision::End;
                 }
                 #[cfg(test)]
                 Ok(VolumeControl::Die) => return LoopDecision::Die,
-                Err(TryRecvError::Empty) => break,
+                Err(TryRecvError::Empty) => return LoopDecision::GoOn,
             }
-        }
-        while self.asked.is_none()
-            && let Some((request, answer)) = later.pop_front()
-        {
-            self.ask(request, answer);
-        }
-        LoopDecision::GoOn
-    }
-
-    fn fence(&mut self) {
-        if let Some(DataPathRole::Source(source)) = &mut self.role {
-            self.next_op += 1;
-            source.order(OpId(self.next_op), SourceOrder::Fence);
-        }
-    }
-
-    fn ask(&mut self, request: VolumeRequest, answer: oneshot::Sender<Outcome>) {
-        self.next_op += 1;
-        let op = OpId(self.next_op);
-        let outcome = self.give(op, &request);
-        match outcome {
-            // The asking side may have gone away: nobody wants to know then.
-            Some(outcome) => drop(answer.send(outcome)),
-            None => self.asked = Some(PendingVolumeRequest { op, request, answer }),
-        }
-    }
-
-    /// Gives an order to the role; `None`: its end will be reported.
-    fn give(&mut self, op: OpId, request: &VolumeRequest) -> Option<Outcome> {
-        let role = self.role.as_mut().expect("a role is set between turns");
-        match (request, role) {
-            (VolumeRequest::Prepare, DataPathRole::Idle { .. }) => Some(self.prepared()),
-            (VolumeRequest::Prepare | VolumeRequest::Fence | VolumeRequest::Probe(_), _) => {
-                Some(Outcome::Done)
-            }
-            (VolumeRequest::Serve { generation, held }, DataPathRole::Idle { .. }) => {
-                Some(outcome(self.become_source(*generation, *held)))
-            }
-            (VolumeRequest::Serve { generation, held }, DataPathRole::Source(source)) => {
-                source.order(op, SourceOrder::Serve { generation: *generation, held: *held });
-                None
-            }
-            (VolumeRequest::Serve { .. }, DataPathRole::Target(target)) => {
-                target.order(op, TargetOrder::Serve);
-                None
-            }
-            (VolumeRequest::Admit { full, .. }, DataPathRole::Source(source)) => {
-                source.order(op, SourceOrder::Admit { full: *full });
-                None
-            }
-            (VolumeRequest::Solo { generation }, DataPathRole::Source(source)) => {
-                source.order(op, SourceOrder::Solo(*generation));
-                None
-            }
-            (VolumeRequest::Follow { generation, keep_aside, full, .. }, _) => {
-                Some(outcome(self.become_target(*generation, *keep_aside, *full)))
-            }
-            (VolumeRequest::Settle, DataPathRole::Target(target)) => {
-                target.order(op, TargetOrder::Settle);
-                None
-            }
-            // Nothing was received that is not durable.
-            (VolumeRequest::Settle, _) => Some(Outcome::Done),
-            (VolumeRequest::Close { clean }, DataPathRole::Source(source)) => {
-                source.order(op, SourceOrder::Close { clean: *clean });
-                None
-            }
-            (VolumeRequest::Close { .. }, DataPathRole::Target(target)) => {
-                target.order(op, TargetOrder::Close);
-                None
-            }
-            (VolumeRequest::Close { .. }, DataPathRole::Idle { .. }) => {
-                self.end_left_mounts();
-                self.probed.release();
-                Some(Outcome::Done)
-            }
-            (VolumeRequest::Admit { .. } | VolumeRequest::Solo { .. }, _) => {
-                Some(Outcome::Failed("this node is not the primary".into()))
-            }
-        }
-    }
-
-    fn take_results(&mut self) -> bool {
-        let (news, finished) = match self.role.as_mut().expect("a role is set between turns") {
-            DataPathRole::Idle { .. } => return false,
-            DataPathRole::Source(source) => (&mut source.news, &mut source.finished),
-            DataPathRole::Target(target) => (&mut target.news, &mut target.finished),
-        };
-        let mut active = false;
-        for one in news.drain(..) {
-            active = true;
-            // Nobody listens only while the daemon ends.
-            let _ = self.news.send(one);
-        }
-        let finished = std::mem::take(finished);
-        for (op, outcome) in finished {
-            active = true;
-            if self.asked.as_ref().is_some_and(|asked| asked.op == op)
-                && let Some(asked) = self.asked.take()
-            {
-                let outcome = self.conclude(&asked.request, outcome);
-                let _ = asked.answer.send(outcome);
-            }
-        }
-        active
-    }
-
-    /// Changes the role after an order that needed the old one to finish.
-    fn conclude(&mut self, request: &VolumeRequest, done: Outcome) -> Outcome {
-        match (request, &self.role) {
-            (VolumeRequest::Close { .. }, _) => {
-                self.leave();
-                done
-            }
-            (VolumeRequest::Serve { generation, held }, Some(DataPathRole::Target(_))) => {
-                if done != Outcome::Done {
-                    return done;
-                }
-                outcome(self.become_source(*generation, *held))
-            }
-            _ => done,
         }
     }
 
     /// Sleeps until something is to do; says whether the kernel's list of mounts has changed.
-    fn sleep(&self, more: bool) -> bool {
-        let (reading, peers, deadline) = match &self.role {
-            Some(DataPathRole::Source(source)) => {
+    fn sleep(&self) -> bool {
+        let (reading, peers, deadline) = match &self.roles.role {
+            DataPathRole::Source(source) => {
                 (source.descriptors(), source.peer_poll(), source.deadline())
             }
-            Some(DataPathRole::Target(target)) => {
+            DataPathRole::Target(target) => {
                 (target.descriptors(), target.peer_poll(), target.deadline())
             }
             _ => (Vec::new(), Vec::new(), Instant::FAR_FUTURE),
@@ -391,14 +265,13 @@ impl VolumeThread {
         let mut fds = vec![PollFd::from_borrowed_fd(self.waker.as_fd(), PollFlags::IN)];
         fds.extend(reading.into_iter().map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)));
         fds.extend(peers);
-        let mounts = match &self.role {
-            Some(DataPathRole::Source(source)) => source.mounts(),
+        let mounts = match &self.roles.role {
+            DataPathRole::Source(source) => source.mounts(),
             _ => None,
         };
         let others = fds.len();
         fds.extend(mounts.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::PRI)));
         let span = match deadline {
-            _ if more => Duration::ZERO,
             Instant::FAR_FUTURE => SLEEP_MAX,
             due => due.since(clock::now()).min(LOOK_PERIOD),
         };
@@ -411,12 +284,5 @@ impl VolumeThread {
         let _ = poll(&mut fds, Some(&limit));
         self.waker.reset();
         fds.get(others).is_some_and(|mounts| !mounts.revents().is_empty())
-    }
-}
-
-fn outcome(result: Result<(), String>) -> Outcome {
-    match result {
-        Ok(()) => Outcome::Done,
-        Err(error) => Outcome::Failed(error),
     }
 }

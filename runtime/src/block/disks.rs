@@ -7,13 +7,13 @@ use havre_core::{
     generation::{Generation, Origin},
     replication::{intent::MarkId, label::CopyIdentity},
 };
+use havre_replication::blocks::{BlockDisks, BlockGeometry, DiskShape, mark_of, place_of};
 
 use super::{
     BlockSettings, DISKS_MAX, DiskExtent, DiskImage,
     image::MarkedPart,
     label::{ImageNotes, ImageUse, foreign_in_words},
     quarantine::{self, ImageQuarantine},
-    request::{REGION_BYTES, mark_of, place_of},
 };
 use crate::store::Store;
 
@@ -158,34 +158,8 @@ impl ModuleDisks {
         self.images.iter().try_for_each(|image| self.notes.renew(image, state))
     }
 
-    pub(super) fn regions(&self, disk: u8) -> u64 {
-        self.images.get(usize::from(disk)).map_or(0, |image| image.size().div_ceil(REGION_BYTES))
-    }
-
-    /// What a mark covers: less than a region at the end of a disk.
-    pub(super) fn extent_of(&self, mark: MarkId) -> DiskExtent {
-        let (disk, region) = place_of(mark);
-        let offset = region * REGION_BYTES;
-        DiskExtent {
-            disk,
-            offset,
-            len: (self.image(disk).size() - offset).min(REGION_BYTES) as u32,
-        }
-    }
-
-    pub(super) fn marks(&self) -> Vec<MarkId> {
-        let of_disk = |(image, disk): (&DiskImage, u8)| {
-            let mark =
-                move |part: MarkedPart| part.map_or(MarkId::EVERYTHING, |at| mark_of(disk, at));
-            image.marked().into_iter().map(mark)
-        };
-        self.images.iter().zip(0..).flat_map(of_disk).collect()
-    }
-
-    /// The marks that the source has taken over.
-    pub(super) fn hand_over_marks(&self) -> Vec<MarkId> {
+    pub(super) fn marks_handed_over(&self) {
         self.notes.marks_handed_over();
-        self.marks()
     }
 
     pub(super) fn mark(&self, marks: &[MarkId]) -> io::Result<()> {
@@ -194,6 +168,29 @@ impl ModuleDisks {
 
     pub(super) fn unmark(&self, marks: &[MarkId]) -> io::Result<()> {
         self.images.iter().zip(0..).try_for_each(|(image, disk)| image.unmark(parts(marks, disk)))
+    }
+}
+
+impl BlockDisks for ModuleDisks {
+    fn geometry(&self) -> BlockGeometry {
+        BlockGeometry::SERVER
+    }
+
+    fn shape(&self, disk: u8) -> Option<DiskShape> {
+        self.images.get(usize::from(disk)).map(DiskImage::shape)
+    }
+
+    fn is_hole(&self, extent: DiskExtent) -> bool {
+        self.image(extent.disk).is_hole(extent)
+    }
+
+    fn marks(&self) -> Vec<MarkId> {
+        let of_disk = |(image, disk): (&DiskImage, u8)| {
+            let mark =
+                move |part: MarkedPart| part.map_or(MarkId::EVERYTHING, |at| mark_of(disk, at));
+            image.marked().into_iter().map(mark)
+        };
+        self.images.iter().zip(0..).flat_map(of_disk).collect()
     }
 }
 

@@ -19,8 +19,9 @@ use std::{
 };
 
 use havre_core::replication::{label::CopyLabel, source::ENUMERATE_MAX};
+use havre_replication::blocks::{DiskShape, REGION_BYTES};
 
-use super::{BLOCK_BYTES, BlockBuffer, DiskExtent, ImageFile, ImageOpener, request::REGION_BYTES};
+use super::{BLOCK_BYTES, BlockBuffer, DiskExtent, ImageFile, ImageOpener};
 use crate::{cluster::random, store};
 
 pub const HEADER_BYTES: u64 = 1 << 20;
@@ -32,14 +33,6 @@ const MARKS_BYTES: usize = (DISK_BYTES_MAX / REGION_BYTES / 8) as usize + BLOCK_
 
 /// A region, or `None` for the whole disk.
 pub(super) type MarkedPart = Option<u64>;
-
-/// What both copies of a disk have in common.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct DiskShape {
-    pub(super) size: u64,
-    /// Drawn when the disk is made; a secondary's empty image takes its primary's.
-    pub(super) origin: u64,
-}
 
 pub struct DiskImage {
     path: PathBuf,

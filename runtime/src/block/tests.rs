@@ -17,11 +17,13 @@ use havre_core::{
     effect::{VolumeNews, VolumeRequest},
     rng::Rng,
 };
+use havre_replication::blocks::{BlockGeometry, REGION_BYTES};
 
 use self::node::{SIZES, TestNode, assert_equal, generation, pair};
-use super::{frame::PIECE_BYTES, request::REGION_BYTES, *};
+use super::*;
 use crate::{iscsi::IscsiInitiator, volume::testkit::until};
 
+const PIECE_BYTES: usize = BlockGeometry::SERVER.piece_bytes;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 fn first_word(node: &TestNode, disk: u8, offset: u64) -> u64 {

@@ -1,7 +1,6 @@
 //! The thread of a block volume, and the way in for the control loop.
 
 use std::{
-    collections::VecDeque,
     io,
     path::{Path, PathBuf},
     sync::{
@@ -18,6 +17,7 @@ use havre_core::{
     ids::{ModuleId, NodeId},
     status::StorageTarget,
 };
+use havre_replication::driver::DataPathDriver as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{BlockSettings, DiskAccess, role::BlockRoles, waker::LoopWaker};
@@ -127,40 +127,16 @@ impl Drop for BlockVolume {
     }
 }
 
-/// An answer that cannot be sent is dropped: whoever asked has gone away.
 fn run(mut roles: BlockRoles, orders: &Receiver<BlockOrder>) {
-    let mut later = VecDeque::new();
-    let mut asked: Option<BlockOrder> = None;
     let mut idle = IdlePolling::default();
     loop {
+        let now = roles.now();
         match orders.try_recv() {
-            Ok(order @ (VolumeRequest::Fence, _)) => later.push_front(order),
-            Ok((VolumeRequest::Probe(_), answer)) => drop(answer.send(roles.probed())),
-            Ok(order) => later.push_back(order),
+            Ok((request, asker)) => roles.command(request, asker),
             Err(TryRecvError::Disconnected) => return,
-            Err(TryRecvError::Empty) => {
-                let now = roles.now();
-                let active = roles.turn(now);
-                if let Some(outcome) = roles.finished(asked.as_ref().map(|(request, _)| request))
-                    && let Some((_, answer)) = asked.take()
-                {
-                    let _ = answer.send(outcome);
-                } else if active {
-                    idle.active(now);
-                } else if idle.rests(now) {
-                    roles.sleep(now);
-                } else {
-                    std::thread::yield_now();
-                }
-            }
-        }
-        while let Some((request, answer)) =
-            later.pop_front_if(|(request, _)| asked.is_none() || *request == VolumeRequest::Fence)
-        {
-            match roles.give(&request) {
-                Some(outcome) => drop(answer.send(outcome)),
-                None => asked = Some((request, answer)),
-            }
+            Err(TryRecvError::Empty) if roles.turn(now) => idle.active(now),
+            Err(TryRecvError::Empty) if idle.rests(now) => roles.sleep(now),
+            Err(TryRecvError::Empty) => std::thread::yield_now(),
         }
     }
 }

@@ -6,17 +6,14 @@ use havre_core::{
     effect::VolumeNews,
     replication::{item::BLOCK_BYTES as DIGEST_BLOCK_BYTES, record::Location},
 };
+use havre_replication::blocks::{BlockDisks as _, BlockGeometry, REGION_BYTES, mark_of};
 use havre_replication::verify::{
     CopyDifference, CopyReader, ItemDescription, VerifiedItem, VerifyQuestion, block_digests,
 };
 
 use super::{
-    BlockBuffer, BlockSettings, DiskExtent, DiskImage, TRANSFER_BYTES_MAX,
-    disks::ModuleDisks,
-    quarantine,
-    request::{REGION_BYTES, mark_of},
-    waker::LoopWaker,
-    work::DiskWork,
+    BlockBuffer, BlockSettings, DiskExtent, DiskImage, TRANSFER_BYTES_MAX, disks::ModuleDisks,
+    quarantine, waker::LoopWaker,
 };
 use crate::verification::{OrderedRepair, VerificationSetup, known_results};
 
@@ -39,10 +36,10 @@ pub(super) fn setup(
     }
 }
 
-/// The job that ends when no write to an exactly compared block is under way.
-pub(super) fn hold(item: &VerifiedItem) -> DiskWork {
+/// The block that an exact comparison is about.
+pub(super) fn block_of(item: &VerifiedItem) -> DiskExtent {
     let offset = if let VerifiedItem::Content { range, .. } = item { range.start } else { 0 };
-    DiskWork::Hold(DiskExtent { disk: item.place().root, offset, len: DIGEST_BLOCK_BYTES as u32 })
+    DiskExtent { disk: item.place().root, offset, len: DIGEST_BLOCK_BYTES as u32 }
 }
 
 fn content(image: &DiskImage, disk: u8, range: &Range<u64>) -> ItemDescription {
@@ -113,7 +110,7 @@ fn save(disks: &ModuleDisks, region: DiskExtent, repair: Option<&str>) -> io::Re
     if repair.is_none() {
         return Ok(());
     }
-    disks.mark(&[region.mark()])?;
+    disks.mark(&[BlockGeometry::SERVER.mark_at(region)])?;
     // The resync reads before it writes, so it would fail on these for ever.
     unreadable.into_iter().try_for_each(|piece| image.zero(piece, &mut buffer))
 }

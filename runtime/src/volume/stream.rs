@@ -12,6 +12,7 @@
 use std::{
     io::{self, BufRead as _, ErrorKind, Read as _, Write as _},
     net::{SocketAddr, TcpStream},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -350,19 +351,17 @@ impl StreamConnection {
         &self.input[self.input_start..]
     }
 
-    /// Takes everything that arrived; [`give_back`](Self::give_back) returns what was not used.
-    pub fn take_input(&mut self) -> Vec<u8> {
-        let mut input = std::mem::take(&mut self.input);
-        input.drain(..self.input_start);
-        self.input_start = 0;
-        input
+    /// Lends the buffer, and says where in it [`input`](Self::input) lies.
+    pub fn lend_input(&mut self) -> (Vec<u8>, Range<usize>) {
+        let arrived = self.input_start..self.input.len();
+        (std::mem::take(&mut self.input), arrived)
     }
 
-    /// Returns the buffer of [`take_input`](Self::take_input), of which `used` bytes are done.
-    pub fn give_back(&mut self, input: Vec<u8>, used: usize) {
+    /// Takes that buffer back, of whose input `used` bytes are done.
+    pub fn return_input(&mut self, input: Vec<u8>, used: usize) {
         assert!(self.input.is_empty(), "nothing is read meanwhile");
         self.input = input;
-        self.input_start = used;
+        self.consume(used);
     }
 
     /// Drops the first `count` bytes of [`input`](Self::input).

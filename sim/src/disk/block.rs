@@ -13,6 +13,17 @@ pub const SECTORS: usize = 8;
 pub struct Block(pub [u64; SECTORS]);
 
 impl Block {
+    /// Of the bytes that stand for a block in the data path.
+    pub const BYTES: usize = SECTORS * size_of::<u64>();
+
+    pub fn to_bytes(self) -> [u8; Self::BYTES] {
+        self.0.map(u64::to_le_bytes).as_flattened().try_into().expect("the lengths are equal")
+    }
+
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        Self(std::array::from_fn(|sector| u64::from_le_bytes(bytes.as_chunks().0[sector])))
+    }
+
     /// A block whose sectors all belong to the write tagged `tag`.
     pub const fn whole(tag: u64) -> Self {
         Self([tag; SECTORS])

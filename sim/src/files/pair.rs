@@ -164,10 +164,7 @@ impl FilePair {
     /// Delivers messages until both nodes are quiet.
     fn exchange(&mut self) {
         while let Some((message, payload)) = self.primary.next_message() {
-            self.secondary
-                .receive(message, &payload)
-                .into_iter()
-                .for_each(|it| self.primary.receive(it));
+            self.primary.take_messages(self.secondary.receive(message, &payload));
         }
     }
 
@@ -209,12 +206,16 @@ impl FilePair {
         let is_in_sync = self.is_in_sync() || self.primary.mode() == SourceMode::Orphaned;
         match event {
             PairEvent::Cut => self.primary.lose_secondary("the stream is cut"),
+            PairEvent::Reconnect if self.primary.mode() == SourceMode::Orphaned => {
+                self.primary.take_messages(self.secondary.reconnect());
+            }
+            PairEvent::Reconnect => {}
             PairEvent::Away => self.primary.go_on_alone(),
             PairEvent::Checkpoint => {
                 for _ in 0..3 {
                     self.primary.wait_for_checkpoint();
                     self.exchange();
-                    self.secondary.sync().into_iter().for_each(|ack| self.primary.receive(ack));
+                    self.primary.take_messages(self.secondary.wait_for_sync());
                     self.exchange();
                 }
             }
@@ -258,14 +259,15 @@ impl FilePair {
             && places.parent(place).and_then(|(dir, name)| dir.unlink(name)).is_ok()
         {
             self.secondary.node.fs.sync_all();
-            self.secondary.mark(MarkedItem::Entries { directory });
+            self.secondary.damaged(MarkedItem::Entries { directory });
         }
     }
 
     /// Runs a resync until it has ended or is given up.
     fn resync(&mut self) {
         if self.primary.is_alone() {
-            self.primary.connect(self.options.protocol);
+            self.primary.admit();
+            self.primary.take_messages(self.secondary.follow(self.options.protocol));
             self.exchange();
         }
         while let Some((mut source, batch)) =

@@ -42,6 +42,8 @@ pub enum PairAction {
 pub enum PairEvent {
     /// The stream breaks, and the primary has not gone on alone yet.
     Cut,
+    /// The secondary connects again before the primary has gone on alone.
+    Reconnect,
     /// The secondary leaves, and the primary goes on alone.
     Away,
     /// Clears every dirty region that may be cleared.
@@ -84,8 +86,9 @@ pub(super) const PAIR_ACTIONS: [(&str, PairAction); 3] = [
     ("exchange", PairAction::Exchange),
     ("link", PairAction::Link),
 ];
-pub(super) const EVENTS: [(&str, PairEvent); 8] = [
+pub(super) const EVENTS: [(&str, PairEvent); 9] = [
     ("cut", PairEvent::Cut),
+    ("reconnect", PairEvent::Reconnect),
     ("away", PairEvent::Away),
     ("checkpoint", PairEvent::Checkpoint),
     ("restart", PairEvent::Restart),

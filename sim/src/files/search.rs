@@ -166,7 +166,9 @@ pub fn drawn(seed: u64) -> FileScript {
         let subject = if below(8) == 0 { OPEN.to_owned() } else { String::clone(&path) };
         match below(14 + moves) {
             0 => FileStep::Event(EVENTS[below(EVENTS.len())].1),
-            1 => FileStep::Event([PairEvent::Away, PairEvent::Checkpoint][below(2)]),
+            1 => FileStep::Event(
+                [PairEvent::Away, PairEvent::Checkpoint, PairEvent::Reconnect][below(3)],
+            ),
             2 | 3 => FileStep::Resync(1 + below(6) as u32),
             4 if below(4) == 0 => FileStep::Damage(path),
             4 => FileStep::On(PathAction::Truncate(below(16) as u64), subject),

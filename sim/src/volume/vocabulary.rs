@@ -6,7 +6,7 @@ use havre_core::{
     config::module::RfsConfig,
     effect::{Outcome, VolumeNews, VolumeRequest},
     ids::{ModuleId, NodeId, OpId},
-    replication::{intent::MarkId, source::SourceMode, target::TargetState},
+    replication::{source::SourceMode, target::TargetState},
 };
 
 use super::VolumeFrame;
@@ -31,10 +31,6 @@ impl VolumeConfig {
     /// Blocks of the store.
     pub const fn blocks(&self) -> u64 {
         self.regions * self.region_blocks
-    }
-
-    pub(super) fn region_of(&self, block: u64) -> MarkId {
-        MarkId(block / self.region_blocks)
     }
 }
 

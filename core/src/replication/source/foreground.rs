@@ -17,6 +17,9 @@ use crate::{
     time::Instant,
 };
 
+/// Bytes that may overtake the change that has waited longest.
+const OVERTAKING_BYTES_MAX: u32 = 128 << 10;
+
 impl ReplicationSource {
     pub(super) fn submit(
         &mut self,
@@ -42,11 +45,27 @@ impl ReplicationSource {
             Some(OpenRequest { change, stage: RequestStage::Held, reserved: false });
         if barrier {
             self.begin_barrier(now, ticket, out);
-        } else if held {
-            self.held.push_back(ticket);
-        } else {
+        } else if !held {
+            self.overtaking_bytes = 0;
             self.admit(now, ticket, out);
+        } else if self.may_overtake(change) {
+            self.overtaking_bytes += change.bytes;
+            self.admit(now, ticket, out);
+        } else {
+            self.held.push_back(ticket);
         }
+    }
+
+    /// A small commit does not wait until a large copy has passed a slow link.
+    fn may_overtake(&self, change: SourceRequest) -> bool {
+        let commutes = |ticket: &RequestTicket| {
+            self.tickets[ticket.0 as usize].is_some_and(|open| open.change.commutes)
+        };
+        matches!(self.mode, SourceState::Enlisted)
+            && change.commutes
+            && change.bytes <= OVERTAKING_BYTES_MAX - self.overtaking_bytes
+            && self.window.has_room(change.bytes)
+            && self.held.iter().all(commutes)
     }
 
     fn is_sound(&self) -> bool {
@@ -77,7 +96,8 @@ impl ReplicationSource {
         match &self.mode {
             SourceState::Solo => false,
             SourceState::Resyncing(resync) => resync.holds(now),
-            SourceState::Enlisted | SourceState::Orphaned => !self.window.has_room(bytes),
+            SourceState::Enlisted => !self.window.has_room(bytes) || self.window.is_busy(now),
+            SourceState::Orphaned => !self.window.has_room(bytes),
         }
     }
 
@@ -344,6 +364,7 @@ impl ReplicationSource {
                 break;
             }
             self.held.pop_front();
+            self.overtaking_bytes = 0;
             self.admit(now, ticket, out);
         }
     }

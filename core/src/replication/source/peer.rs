@@ -9,8 +9,8 @@ use crate::{
         intent::MarkId,
         source::resync::Resync,
         stream::{
-            self, ItemKey, STREAM_PROTOCOL, STREAM_PROTOCOL_MARKED, STREAM_PROTOCOL_OLDEST,
-            StreamElement, StreamHello, ToTarget,
+            self, STREAM_PROTOCOL, STREAM_PROTOCOL_MARKED, STREAM_PROTOCOL_OLDEST, StreamElement,
+            StreamHello, ToTarget,
         },
     },
     time::Instant,
@@ -57,19 +57,12 @@ impl ReplicationSource {
         }
     }
 
-    /// The messages that tell the target of [`SourceAction::PersistMarks`],
-    /// [`SourceAction::TellMarks`] or [`SourceAction::ClearMarks`].
-    /// The data path sends them before any later element.
-    pub fn marked_messages(
-        &self,
-        items: impl Iterator<Item = ItemKey>,
-        cleared: bool,
-    ) -> Vec<ToTarget> {
-        let is_told = self.connected
+    /// Whether the target is told of [`SourceAction::PersistMarks`], [`SourceAction::TellMarks`]
+    /// and [`SourceAction::ClearMarks`]. The data path does that before any later element.
+    pub fn tells_marks(&self) -> bool {
+        self.connected
             && self.protocol >= STREAM_PROTOCOL_MARKED
-            && matches!(self.mode, SourceState::Enlisted);
-        let messages = if is_told { stream::in_messages(items) } else { Vec::new() };
-        messages.into_iter().map(|items| ToTarget::Marked { items, cleared }).collect()
+            && matches!(self.mode, SourceState::Enlisted)
     }
 
     fn refusal(&self, hello: &StreamHello) -> Option<String> {
@@ -157,7 +150,7 @@ impl ReplicationSource {
             return;
         }
         let before = (self.window.received(), self.window.durable());
-        if let Err(error) = self.window.acknowledge(received, durable) {
+        if let Err(error) = self.window.acknowledge(now, received, durable) {
             self.lose(now, error.to_string(), out);
             return;
         }

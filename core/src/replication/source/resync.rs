@@ -1,15 +1,15 @@
 //! Resynchronisation by passes, as in the live migration of virtual machines.
 //!
-//! While it runs nothing of the foreground is shipped: a pass compares and copies the marked
-//! items, and what the application changes meanwhile is dirty for the next pass. When little
-//! remains, the application is held for a moment, the last pass runs, the target makes everything
-//! durable, and from then on every change is shipped. A copy can therefore never overwrite
-//! something newer. If passes do not shrink, the application is slowed down step by step.
+//! While it runs nothing of the foreground is shipped: a pass compares and copies the marked items,
+//! and what the application changes meanwhile is dirty for the next pass. When little remains, the
+//! target flushes, the application is held for a moment, the last pass runs, the target makes
+//! everything durable, and from then on every change is shipped. A copy can therefore never
+//! overwrite something newer. If passes do not shrink, the application is slowed down step by step.
 //!
 //! ```text
-//!   Gathering -> Copying -> (little is dirty) -> Draining -> Last -> Settling -> enlisted
-//!                 ^    |                             |         |         |
-//!                 |----|  (next pass)  <-------------|---------|---------|  held for too long
+//!   Gathering -> Copying -> Flushing -> Copying -> Draining -> Last -> Settling -> enlisted
+//!                 ^    |                               |         |         |
+//!                 |----|  (next pass)  <---------------|---------|---------|  held for too long
 //! ```
 //! Source: Clark et al., Live Migration of Virtual Machines, NSDI 2005, section 3 (pre-copy).
 
@@ -36,10 +36,11 @@ use crate::{
 const ITEMS_IN_FLIGHT_MAX: usize = 8;
 /// Estimated time of the last pass, during which the application is held.
 const HOLD_TARGET: Duration = Duration::from_millis(100);
-/// Longest hold at the first attempt; it doubles with each attempt that was given up.
-const HOLD_MAX: Duration = Duration::from_secs(1);
-/// Attempts to hold the application after which it is held until the end.
-const HOLDS_MAX: u32 = 6;
+/// Longest wait of a change in each of the first attempts, and the time between two attempts.
+const HOLD_MAX: Duration = Duration::from_millis(200);
+const SHORT_HOLDS: u32 = 8;
+/// Later attempts double that each time. After so many, the application is held until the end.
+const HOLDS_MAX: u32 = SHORT_HOLDS + 7;
 /// Items that are few enough for the last pass, however slow the network is.
 const ITEMS_FEW: usize = 2;
 /// First delay per change when passes do not shrink, and the longest.
@@ -54,12 +55,14 @@ enum ResyncPhase {
     Gathering { last: bool, batch: Option<BatchId> },
     /// A pass while the application writes.
     Copying,
+    /// The target flushes what the passes have copied, so that little is left for the hold.
+    Flushing { seq: Option<Seq> },
     /// The application is held; changes already admitted come to their end.
-    Draining { until: Option<Instant> },
+    Draining,
     /// The last pass.
-    Last { until: Option<Instant> },
+    Last,
     /// The target makes everything durable.
-    Settling { until: Option<Instant>, seq: Seq },
+    Settling { seq: Seq },
 }
 
 /// The walk through the whole copy, for a full resynchronisation.
@@ -86,7 +89,12 @@ pub(super) struct Resync {
     pass_began: Instant,
     /// How long the pass before this one took.
     pass_before: Duration,
+    /// Attempts to hold the application that were given up.
     holds: u32,
+    /// Set when the first change has to wait.
+    hold_until: Option<Instant>,
+    hold_at: Instant,
+    is_flushed: bool,
     throttle: Duration,
     admit_at: Instant,
     copy_at: Instant,
@@ -111,6 +119,9 @@ impl Resync {
             pass_began: now,
             pass_before: Duration::ZERO,
             holds: 0,
+            hold_until: None,
+            hold_at: now,
+            is_flushed: false,
             throttle: Duration::ZERO,
             admit_at: Instant::ZERO,
             copy_at: Instant::ZERO,
@@ -135,7 +146,10 @@ impl Resync {
     }
 
     const fn is_holding(&self) -> bool {
-        !matches!(self.phase, ResyncPhase::Gathering { .. } | ResyncPhase::Copying)
+        matches!(
+            self.phase,
+            ResyncPhase::Draining | ResyncPhase::Last | ResyncPhase::Settling { .. }
+        )
     }
 
     /// A change of the application was let through: the next one waits for its turn.
@@ -149,17 +163,9 @@ impl Resync {
         match self.phase {
             ResyncPhase::Gathering { last, .. } => !last,
             ResyncPhase::Settling { .. } => true,
-            ResyncPhase::Copying | ResyncPhase::Last { .. } => !self.copying.is_empty(),
-            ResyncPhase::Draining { .. } => false,
-        }
-    }
-
-    const fn hold_until(&self) -> Option<Instant> {
-        match self.phase {
-            ResyncPhase::Gathering { .. } | ResyncPhase::Copying => None,
-            ResyncPhase::Draining { until }
-            | ResyncPhase::Last { until }
-            | ResyncPhase::Settling { until, .. } => until,
+            ResyncPhase::Flushing { seq } => seq.is_some(),
+            ResyncPhase::Copying | ResyncPhase::Last => !self.copying.is_empty(),
+            ResyncPhase::Draining => false,
         }
     }
 
@@ -188,11 +194,12 @@ impl Resync {
         }
     }
 
-    fn begin_hold(&mut self, now: Instant) {
-        let limit = HOLD_MAX * 2u32.pow(self.holds.min(HOLDS_MAX));
-        let until = (self.holds < HOLDS_MAX).then(|| now + limit);
-        self.holds += 1;
-        self.phase = ResyncPhase::Draining { until };
+    /// A change waits.
+    fn limit_hold(&mut self, now: Instant) {
+        if self.is_holding() && self.holds < HOLDS_MAX {
+            let doublings = (self.holds + 1).saturating_sub(SHORT_HOLDS);
+            self.hold_until.get_or_insert(now + HOLD_MAX * 2u32.pow(doublings));
+        }
     }
 
     fn progress(&self, now: Instant, item_bytes_max: u64) -> ResyncProgress {
@@ -329,20 +336,19 @@ impl ReplicationSource {
                         && self.start_passes(now, out)
                 }
                 ResyncPhase::Copying => self.copy_more(now, out) && self.end_pass(now, out),
-                ResyncPhase::Draining { until } => {
-                    self.admitted == 0 && self.start_last(now, until)
-                }
-                ResyncPhase::Last { until } => {
-                    self.copy_more(now, out) && self.settle(now, until, out)
-                }
-                ResyncPhase::Settling { seq, .. } => {
+                ResyncPhase::Flushing { seq } => self.end_flush(now, seq),
+                ResyncPhase::Draining => self.admitted == 0 && self.start_last(now),
+                ResyncPhase::Last => self.copy_more(now, out) && self.settle(now, out),
+                ResyncPhase::Settling { seq } => {
                     self.window.durable() >= seq && self.enlist(now, out)
                 }
             };
             if !moved {
-                return;
+                break;
             }
         }
+        let waits = !self.held.is_empty();
+        self.resync().filter(|_| waits).into_iter().for_each(|resync| resync.limit_hold(now));
     }
 
     fn start_passes(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
@@ -389,15 +395,19 @@ impl ReplicationSource {
 
     fn end_pass(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
         if active(Mutant::EnlistBeforeFinalPass) {
-            return self.settle(now, None, out);
+            return self.settle(now, out);
         }
         let everything = self.intent.everything();
         let Some(resync) = self.resync() else { return false };
         if everything && resync.walk == EnumerationState::None {
             // So much was changed meanwhile that it is no longer counted mark by mark.
             resync.walk = EnumerationState::Due { restart: true };
+        } else if resync.is_small(now) && resync.is_flushed {
+            resync.phase = ResyncPhase::Draining;
+            return true;
         } else if resync.is_small(now) {
-            resync.begin_hold(now);
+            let seq = Some(self.ship_sync_point(now, out));
+            self.resync().into_iter().for_each(|it| it.phase = ResyncPhase::Flushing { seq });
             return true;
         } else {
             resync.slow_down_unless_shrinking(now);
@@ -407,24 +417,32 @@ impl ReplicationSource {
         true
     }
 
-    fn start_last(&mut self, now: Instant, until: Option<Instant>) -> bool {
+    fn end_flush(&mut self, now: Instant, seq: Option<Seq>) -> bool {
+        let seq = seq.filter(|seq| self.window.durable() < *seq);
+        let Some(resync) = self.resync() else { return false };
+        resync.phase = ResyncPhase::Flushing { seq };
+        resync.is_flushed = seq.is_none() && now >= resync.hold_at;
+        if resync.is_flushed {
+            let dirty = std::mem::take(&mut resync.dirty);
+            resync.begin_pass(now, dirty);
+            resync.phase = ResyncPhase::Copying;
+        }
+        resync.is_flushed
+    }
+
+    fn start_last(&mut self, now: Instant) -> bool {
         if let Some(resync) = self.resync() {
             let dirty = std::mem::take(&mut resync.dirty);
             resync.begin_pass(now, dirty);
-            resync.phase = ResyncPhase::Last { until };
+            resync.phase = ResyncPhase::Last;
         }
         true
     }
 
-    fn settle(
-        &mut self,
-        now: Instant,
-        until: Option<Instant>,
-        out: &mut Out<SourceAction>,
-    ) -> bool {
+    fn settle(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
         let seq = self.ship_sync_point(now, out);
         if let Some(resync) = self.resync() {
-            resync.phase = ResyncPhase::Settling { until, seq };
+            resync.phase = ResyncPhase::Settling { seq };
         }
         true
     }
@@ -454,7 +472,8 @@ impl ReplicationSource {
         let copy = (!resync.todo.is_empty() && resync.copying.len() < ITEMS_IN_FLIGHT_MAX)
             .then_some(resync.copy_at);
         let admit = (!self.held.is_empty() && !resync.is_holding()).then_some(resync.admit_at);
-        let hold = earliest(resync.hold_until(), Some(resync.progress_at));
+        let rest = (resync.phase == ResyncPhase::Flushing { seq: None }).then_some(resync.hold_at);
+        let hold = earliest(resync.hold_until.or(rest), Some(resync.progress_at));
         earliest(hold, earliest(copy, admit))
     }
 
@@ -467,9 +486,16 @@ impl ReplicationSource {
             out.push(SourceAction::News(VolumeNews::Progress(progress)));
             out.push(SourceAction::Send(ToTarget::Progress(progress)));
         }
-        if resync.hold_until().is_some_and(|until| until <= now) {
-            // The hold took too long: the rest is copied while the application goes on.
-            resync.phase = ResyncPhase::Copying;
+        if resync.hold_until.take_if(|until| *until <= now).is_some() {
+            // The rest is copied while the application goes on.
+            (resync.phase, resync.is_flushed) = (ResyncPhase::Copying, false);
+            (resync.holds, resync.hold_at) = (resync.holds + 1, now + HOLD_MAX);
+            resync.throttle = resync.throttle.max(THROTTLE_MIN * 2u32.pow(resync.holds.min(5)));
+            if resync.holds == SHORT_HOLDS {
+                let text = "the resync cannot end within a pause of 200 ms, so the application is \
+                            paused for longer: the link or the other node's disk is slow";
+                out.push(SourceAction::News(VolumeNews::Warning(text.to_owned())));
+            }
         }
         self.pump(now, out);
     }

@@ -107,7 +107,10 @@ impl Bench {
             SourceRequestKind::Barrier => MarkSet::default(),
             _ => MarkSet::one(MarkId(mark)),
         };
-        self.input(SourceInput::Submit { ticket, change: SourceRequest { kind, bytes, marks } })
+        self.input(SourceInput::Submit {
+            ticket,
+            change: SourceRequest { kind, bytes, marks, commutes: false },
+        })
     }
 
     fn applied(&mut self, ticket: RequestTicket, applied: ApplyOutcome) -> Vec<SourceAction> {
@@ -560,7 +563,7 @@ fn no_target_is_let_in_while_that_is_barred() {
 fn a_source_keeps_the_laws_of_machines() {
     let submit = |ticket, kind| SourceInput::Submit {
         ticket,
-        change: SourceRequest { kind, bytes: 100, marks: MarkSet::one(MarkId(1)) },
+        change: SourceRequest { kind, bytes: 100, marks: MarkSet::one(MarkId(1)), commutes: false },
     };
     let order = |order| SourceInput::Order { op: OpId(1), order };
     let ack = |received, durable| {
@@ -631,4 +634,46 @@ fn a_target_of_an_unknown_version_is_refused_and_both_sides_are_told_what_to_upg
     };
     assert!(here.contains("this node speaks 1, the other node 0; upgrade the other"), "{here}");
     assert!(there.contains("this node speaks 0, the other node 1; upgrade this"), "{there}");
+}
+
+#[test]
+fn small_writes_overtake_large_ones_that_wait_but_not_for_ever_and_no_change_of_names() {
+    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let write = |bench: &mut Bench, ticket, bytes| {
+        let (kind, marks) = (SourceRequestKind::Change, MarkSet::one(MarkId(1)));
+        let change = SourceRequest { kind, bytes, marks, commutes: true };
+        let ticket = RequestTicket(ticket);
+        bench.input(SourceInput::Submit { ticket, change }) == [SourceAction::Apply { ticket }]
+    };
+    assert!(write(&mut bench, 0, 1 << 20) && !write(&mut bench, 1, 1 << 20));
+    assert!(write(&mut bench, 2, 64 << 10) && write(&mut bench, 3, 64 << 10));
+    assert!(!write(&mut bench, 4, 1), "the large one gets its turn");
+    assert_eq!(bench.submit(RequestTicket(5), SourceRequestKind::Change, 1), []);
+    assert!(!write(&mut bench, 6, 0), "it stays behind a rename");
+}
+
+#[test]
+fn the_end_of_a_resync_holds_a_change_for_200_ms_or_says_that_it_cannot() {
+    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.order(SourceOrder::Admit { full: false });
+    bench.peer(PeerInput::Connected(hello(GENERATION)));
+    bench.peer(PeerInput::Marks { marks: vec![], last: true });
+    let is_warning = |it: &SourceAction| matches!(it, SourceAction::News(VolumeNews::Warning(_)));
+    for attempt in 1..=8 {
+        // The application writes during each pass, and the last pass never ends.
+        let is_held = (0..20).any(|_| {
+            bench.wait(Duration::from_millis(50));
+            let is_held = bench.submit(T, SourceRequestKind::Change, 1).is_empty();
+            if !is_held {
+                bench.applied(T, ApplyOutcome::Changed);
+                bench.done(MarkId(1));
+            }
+            is_held
+        });
+        assert!(is_held, "attempt {attempt}");
+        let actions = bench.wait(Duration::from_millis(200));
+        assert!(actions.contains(&SourceAction::Apply { ticket: T }), "attempt {attempt}");
+        assert_eq!(actions.iter().any(is_warning), attempt == 8);
+        bench.applied(T, ApplyOutcome::Changed);
+    }
 }

@@ -41,6 +41,8 @@ pub struct SourceRequest {
     pub bytes: u32,
     /// What it changes; empty for a barrier.
     pub marks: MarkSet,
+    /// It changes only bytes or times, so it may overtake others of its kind that wait for room.
+    pub commutes: bool,
 }
 
 /// How the local application of a change ended.

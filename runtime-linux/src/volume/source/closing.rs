@@ -1,6 +1,7 @@
 //! The end of a source: what the kernel holds back is written before the machine closes.
 
 use havre_core::replication::source::SourceInput;
+use havre_replication::driver::SourceDriver as _;
 use rustix::io::Errno;
 
 use super::{SourceDataPath, SourceReport};
@@ -31,7 +32,6 @@ impl SourceDataPath {
         if let Some((op, order)) = self.closing.take() {
             self.settle_times();
             self.input(SourceInput::Order { op, order });
-            self.run();
         }
     }
 }

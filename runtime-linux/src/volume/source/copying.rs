@@ -13,7 +13,7 @@ use std::sync::{
 use havre_core::{
     replication::{
         intent::MarkId,
-        item::{MarkedItem, ResyncStep, StepAnswer},
+        item::{ResyncStep, StepAnswer},
         quarantine::CopySize,
         source::{ResyncInput, SourceInput},
         stream::{STREAM_PROTOCOL, ToTarget},
@@ -21,9 +21,10 @@ use havre_core::{
     status::ResyncProgress,
     time::Instant,
 };
+use havre_replication::driver::SourceDriver as _;
 use havre_replication::files::{
     directories::ReplicatedDirectories,
-    history::{CopyOrder, MarkedChanges},
+    history::{ChangeCounter, CopyOrder},
     resync::{CopyStop, CopyTally, ResyncSource, copy_size},
 };
 use havre_runtime::volume::helper::HelperThread;
@@ -85,7 +86,7 @@ pub(super) struct ItemCopying {
     measurer: HelperThread<()>,
     places: ReplicatedDirectories,
     waker: Arc<Waker>,
-    pub(super) changes: MarkedChanges,
+    changes: ChangeCounter,
     /// The version of the stream for the next round.
     pub(super) protocol: u16,
     yielding: CopyYield,
@@ -95,11 +96,14 @@ pub(super) struct ItemCopying {
 }
 
 impl ItemCopying {
-    pub(super) fn new(places: ReplicatedDirectories, waker: &Arc<Waker>) -> Self {
-        let changes = MarkedChanges::default();
+    pub(super) fn new(
+        places: ReplicatedDirectories,
+        changes: ChangeCounter,
+        waker: &Arc<Waker>,
+    ) -> Self {
         Self {
             round: CopyingRound::new(
-                ResyncSource::new(places.clone(), changes.counter(), STREAM_PROTOCOL),
+                ResyncSource::new(places.clone(), changes.clone(), STREAM_PROTOCOL),
                 waker,
             ),
             reader: HelperThread::new("havre-resync", Arc::clone(waker)),
@@ -114,15 +118,12 @@ impl ItemCopying {
         }
     }
 
-    /// Ends the round without a report, and frees its memory.
-    pub(super) fn end_round(&mut self) {
-        let source = ResyncSource::new(self.places.clone(), self.changes.counter(), self.protocol);
-        self.round = CopyingRound::new(source, &self.waker);
-        self.changes.discard();
+    pub(super) fn order(&mut self, item: MarkId, order: CopyOrder) {
+        self.round.due.push((item, order));
     }
 
     /// Finds the size of the data beside a full copy, for its progress.
-    fn measure(&mut self) {
+    pub(super) fn measure(&mut self) {
         let size = Arc::downgrade(self.round.meter.size.insert(Arc::default()));
         let mut places = self.places.clone();
         self.measurer.run(move |_| {
@@ -183,36 +184,25 @@ impl ItemCopying {
 }
 
 impl SourceDataPath {
-    pub(super) fn copy_item(&mut self, id: MarkId) {
-        let Some(item) = self.table.item(id).cloned() else {
-            let done = ResyncInput::Done { item: id, bytes_compared: 0, bytes_copied: 0 };
-            return self.input(SourceInput::Resync(done));
-        };
-        self.copying.round.due.push((id, self.copying.changes.take(id, item)));
-    }
-
-    /// The items of the whole copy: each replicated directory with everything in it.
-    pub(super) fn enumerate(&mut self) {
-        let whole = self.places.tops().flat_map(|directory| {
-            [MarkedItem::Attributes { at: directory.clone() }, MarkedItem::Tree { directory }]
-        });
-        let items: Vec<MarkId> = whole.map(|item| self.table.id(item)).collect();
-        items.iter().for_each(|item| self.copying.changes.doubt(*item));
-        self.copying.measure();
-        self.input(SourceInput::Resync(ResyncInput::Items { items, last: true }));
+    /// Ends the round without a report, and frees its memory.
+    pub(super) fn end_round(&mut self) {
+        let ItemCopying { round, places, changes, protocol, waker, .. } = &mut self.copying;
+        *round =
+            CopyingRound::new(ResyncSource::new(places.clone(), changes.clone(), *protocol), waker);
+        self.files.history.discard();
     }
 
     /// The application has made requests.
     pub(super) fn note_served(&mut self, requests: u32) {
-        if self.machine.is_in_first_pass() {
+        if self.state.machine.is_in_first_pass() {
             self.copying.yielding.served(clock::now(), requests);
         }
     }
 
     /// Until when no step is shipped: for the cap, or for the application.
     fn copy_pause(&mut self, now: Instant) -> Option<Instant> {
-        let capped = Some(self.machine.copy_resumes_at()).filter(|until| *until > now);
-        let yields = self.machine.is_in_first_pass();
+        let capped = Some(self.state.machine.copy_resumes_at()).filter(|until| *until > now);
+        let yields = self.state.machine.is_in_first_pass();
         capped.max(yields.then(|| self.copying.yielding.pause(now)).flatten())
     }
 
@@ -229,7 +219,7 @@ impl SourceDataPath {
         // A report that is left in the channel stops the thread that reads; an acknowledgement or
         // the deadline wakes this one.
         self.copying.paused_until = self.copy_pause(now);
-        let may = self.machine.has_room() && self.copying.paused_until.is_none();
+        let may = self.state.machine.has_room(now) && self.copying.paused_until.is_none();
         let report = may.then(|| self.copying.round.reports.try_recv().ok()).flatten();
         let active = report.is_some();
         match report {
@@ -240,7 +230,6 @@ impl SourceDataPath {
             Some(CopyingReport::Done { items, tally }) => self.take_done(&items, tally),
             Some(CopyingReport::Failed { error }) => {
                 self.input(SourceInput::Resync(ResyncInput::Failed { error }));
-                self.run();
             }
             None => {}
         }
@@ -249,7 +238,7 @@ impl SourceDataPath {
 
     /// Starts the copies that were ordered in this turn.
     pub(super) fn start_copies(&mut self) {
-        let table = &self.table;
+        let table = &self.files.dirty;
         self.copying.dispatch(|| table.hints());
     }
 
@@ -258,7 +247,6 @@ impl SourceDataPath {
         self.copying.round.meter.sent += u64::from(bytes);
         self.copying.step = Some(step);
         self.input(SourceInput::Resync(ResyncInput::Step { item, bytes }));
-        self.run();
     }
 
     fn take_done(&mut self, items: &[MarkId], mut tally: CopyTally) {
@@ -268,7 +256,7 @@ impl SourceDataPath {
             let CopyTally { compared: bytes_compared, copied: bytes_copied } =
                 std::mem::take(&mut tally);
             let done = ResyncInput::Done { item, bytes_compared, bytes_copied };
-            self.input(SourceInput::Resync(done));
+            self.tell(SourceInput::Resync(done));
         }
         self.run();
     }
@@ -278,7 +266,7 @@ impl SourceDataPath {
 mod tests {
     use std::{fs, sync::mpsc::channel, thread, time::Duration};
 
-    use havre_core::replication::record::Location;
+    use havre_core::replication::{item::MarkedItem, record::Location};
     use havre_replication::files::exclusions::ExcludedEntries;
     use tempfile::tempdir;
 
@@ -294,7 +282,7 @@ mod tests {
             ExcludedEntries::default(),
         )]);
         let waker = Arc::new(Waker::new().expect("a descriptor"));
-        let mut copying = ItemCopying::new(places, &waker);
+        let mut copying = ItemCopying::new(places, ChangeCounter::default(), &waker);
         let file = MarkedItem::File { file: Location::new(0, *b"f") };
         copying.round.due.push((MarkId(1), file.into()));
         copying.dispatch(Vec::new);

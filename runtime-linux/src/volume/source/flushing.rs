@@ -17,6 +17,7 @@ use havre_core::replication::{
     record::{FileId, ReplicatedChange},
     source::{RequestTicket, SourceInput},
 };
+use havre_replication::driver::SourceDriver as _;
 use havre_replication::files::bindings::global;
 use havre_runtime::volume::pace::SyncPace;
 use rustix::io::Errno;
@@ -122,7 +123,7 @@ impl SourceDataPath {
         }
     }
 
-    pub(super) fn flush(&mut self, ticket: RequestTicket) {
+    pub(super) fn flush_barrier(&mut self, ticket: RequestTicket) {
         let pending = self.pending.remove(&ticket).expect("a barrier is open");
         let (root, file) = match &pending {
             PendingOperation::Waiting(root, operation, _)
@@ -151,7 +152,8 @@ impl SourceDataPath {
         self.pending.insert(ticket, pending);
 
         let Some((file, data_only)) = file else {
-            let synced = self.places.root(root).map(|dir| self.trust.sync(descriptor(&**dir)));
+            let synced =
+                self.files.places.root(root).map(|dir| self.trust.sync(descriptor(&**dir)));
             return self.flushed(ticket, synced.unwrap_or(Ok(())));
         };
         if data_only && self.flushing.clean.as_ptr() == Arc::as_ptr(&file) {
@@ -166,7 +168,7 @@ impl SourceDataPath {
     pub(super) fn start_flushes(&mut self) -> bool {
         let ordered = std::mem::take(&mut self.flushing.ordered);
         if let [(ticket, file, data_only)] = &ordered[..]
-            && self.machine.open() == 1
+            && self.state.machine.open() == 1
             && self.flushing.pace.allows()
         {
             let begun = Instant::now();
@@ -213,7 +215,7 @@ impl SourceDataPath {
             }
             _ => return,
         }
-        self.input(SourceInput::Flushed { ticket, ok });
+        self.tell(SourceInput::Flushed { ticket, ok });
     }
 
     pub(super) fn take_flushes(&mut self) -> bool {
@@ -228,8 +230,8 @@ impl SourceDataPath {
         active
     }
 
-    pub(super) fn sync_all(&mut self) {
-        let places = self.places.clone();
+    pub(super) fn sync_file_systems(&mut self) {
+        let places = self.files.places.clone();
         let trust = self.trust.clone();
         self.syncer.run(move |results| {
             let ok = trust.sync_everything(&places).is_ok();

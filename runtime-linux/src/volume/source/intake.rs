@@ -33,8 +33,9 @@ impl Interceptor for Intake {
 
 impl SourceDataPath {
     pub(super) fn take_requests(&mut self) -> bool {
-        let mut active = false;
+        let (mut active, is_slow) = (false, self.state.machine.waits_for_slow_link());
         for index in 0..self.sessions.len() {
+            self.sessions[index].files().take_backlog(is_slow);
             self.intake.root = u8::try_from(index).unwrap_or(u8::MAX);
             let turn = self.sessions[index].turn(&mut self.intake);
             if let TurnOutcome::Handled(requests) = turn {
@@ -48,7 +49,7 @@ impl SourceDataPath {
             }
             for text in self.sessions[index].files().take_warnings() {
                 let text = format!("{}: {text}", self.directories[index].display());
-                self.news.push(VolumeNews::Warning(text));
+                self.state.reports.events.push(VolumeNews::Warning(text));
             }
         }
         active
@@ -68,9 +69,8 @@ impl SourceDataPath {
             match taken {
                 IntakeEvent::Operation(root, operation) => self.submit(root, operation),
                 IntakeEvent::Closed(id) => {
-                    self.cover.closed(id);
                     self.flushing.closed(id);
-                    self.encoder.closed(id);
+                    self.files.closed(id);
                 }
             }
         }

@@ -38,7 +38,7 @@ impl SourceDataPath {
         let place = self.directories[index].display();
         let error = if self.lies_bare(index) {
             // Nobody can mark what is written there from now on.
-            if let Err(error) = self.table.persist(&[MarkId::EVERYTHING]) {
+            if let Err(error) = self.files.dirty.persist(&[MarkId::EVERYTHING]) {
                 tracing::error!(%error, "what may differ cannot be noted");
             }
             format!(
@@ -48,6 +48,6 @@ impl SourceDataPath {
         } else {
             format!("the mount over {place} was ended by another process")
         };
-        self.news.push(VolumeNews::Failed { error });
+        self.state.reports.events.push(VolumeNews::Failed { error });
     }
 }

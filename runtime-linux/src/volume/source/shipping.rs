@@ -9,6 +9,7 @@ use havre_core::{
         stream::{ItemKey, StreamElement, StreamMessage as _, ToTarget},
     },
 };
+use havre_replication::driver::SourceDriver as _;
 use havre_runtime::volume::{listener::TargetConnection, stream::OutgoingFrame};
 
 use super::{PendingOperation, SourceDataPath};
@@ -112,11 +113,6 @@ impl Shipping {
         }
     }
 
-    /// Forgets the stream: nothing of it will be sent again.
-    pub(super) fn discard(&mut self) -> ReturnedBuffers {
-        self.drop_received(Seq(u64::MAX))
-    }
-
     /// Drops the frames that the target has received.
     pub(super) fn drop_received(&mut self, received: Seq) -> ReturnedBuffers {
         let mut returned = ReturnedBuffers::new();
@@ -142,13 +138,17 @@ impl Shipping {
 
 impl SourceDataPath {
     /// Sends an applied write to the target, with the bytes that it wrote.
-    pub(super) fn ship(&mut self, ticket: RequestTicket, seq: Seq, sync: bool) {
+    pub(super) fn ship_operation(&mut self, ticket: RequestTicket, seq: Seq, sync: bool) {
         let Some(PendingOperation::Done(root, applied)) = self.pending.get_mut(&ticket) else {
             unreachable!("what is shipped has been applied");
         };
         let root = *root;
         let files = self.sessions[usize::from(root)].files();
-        let encoded = self.encoder.encode(ticket, root, applied.changes());
+        let encoded = self.files.encoder.encode(ticket, root, applied.changes());
+        if encoded.needs_resync {
+            let reason = "an unreplicated file was linked or moved into the directory";
+            return self.give_up_stream(reason.into());
+        }
         let writes = applied.changes().iter().any(|change| change.payload_len() > 0);
         let long = writes && applied.payload().len() > COPIED_BYTES_MAX;
         let payload = match (&encoded.payload, long.then(|| files.lend(applied)).flatten()) {
@@ -168,9 +168,6 @@ impl SourceDataPath {
         }
         let element = StreamElement::Change { change, sync };
         self.shipping.send_element(seq, element, payload, &mut self.peer);
-        if encoded.needs_resync {
-            self.lose_peer("an unreplicated file was linked or moved into the directory");
-        }
     }
 
     /// Sends the step of a resynchronisation that the machine was told of.

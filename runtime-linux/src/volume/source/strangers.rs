@@ -1,6 +1,7 @@
 //! What strangers write past a source.
 
 use havre_core::replication::source::SourceInput;
+use havre_replication::driver::SourceDriver as _;
 
 use super::SourceDataPath;
 use crate::volume::strangers::{self, ForeignWriterReport};
@@ -10,7 +11,7 @@ impl SourceDataPath {
     pub(super) fn look_for_strangers(mut self) -> Self {
         let reason = "the primary looks who else writes to its copy".to_owned();
         let reason = self.strangers.busy().then_some(reason);
-        self.input(SourceInput::Barred { reason });
+        self.tell(SourceInput::Barred { reason });
         self
     }
 
@@ -21,14 +22,14 @@ impl SourceDataPath {
             active = true;
             match report {
                 ForeignWriterReport::Written { items, reason } => {
-                    let marks = items.into_iter().map(|item| self.table.id(item)).collect();
-                    self.input(SourceInput::Barred { reason: Some(reason.clone()) });
+                    let marks = items.into_iter().map(|item| self.files.dirty.id(item)).collect();
+                    self.tell(SourceInput::Barred { reason: Some(reason.clone()) });
                     self.marked(marks, reason);
                 }
                 ForeignWriterReport::Present { text, busy } => {
                     let reason = text.clone().filter(|_| busy);
-                    self.input(SourceInput::Barred { reason });
-                    self.news.extend(strangers::news(text, busy));
+                    self.tell(SourceInput::Barred { reason });
+                    self.state.reports.events.extend(strangers::news(text, busy));
                 }
             }
             self.run();

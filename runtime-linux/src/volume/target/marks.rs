@@ -2,11 +2,8 @@
 
 use std::{io, sync::Arc};
 
-use havre_core::replication::{
-    intent::MarkId,
-    item::MarkedItem,
-    stream::{ItemKey, ToSource, in_messages},
-};
+use havre_core::replication::item::MarkedItem;
+use havre_replication::driver::TargetDriver as _;
 use havre_replication::files::links::under_other_names;
 use havre_runtime::volume::helper::HelperThread;
 
@@ -31,13 +28,13 @@ impl MarksSearch {
 }
 
 impl TargetDataPath {
-    pub(super) fn send_marks(&mut self) {
+    pub(super) fn search_marks(&mut self) {
         self.marks_search.cancel();
-        let items: Vec<MarkedItem> = self.table.items().cloned().collect();
-        if items.is_empty() || self.table.is_everything() {
+        let items: Vec<MarkedItem> = self.files.dirty.items().cloned().collect();
+        if items.is_empty() || self.files.dirty.is_everything() {
             return self.send_table();
         }
-        let (number, places) = (self.marks_search.wanted, self.applier.places().clone());
+        let (number, places) = (self.marks_search.wanted, self.files.applier.places().clone());
         self.marks_search.helper.run(move |results| {
             // The loop may have ended.
             let _ = results.send((number, under_other_names(&places, &items)));
@@ -48,30 +45,14 @@ impl TargetDataPath {
     pub(super) fn take_searched_marks(&mut self) -> bool {
         let Some((number, found)) = self.marks_search.helper.result() else { return false };
         if number == self.marks_search.wanted {
-            let marks = match found {
-                Ok(items) => items.into_iter().map(|item| self.table.id(item)).collect(),
-                Err(_) => vec![MarkId::EVERYTHING],
-            };
-            if let Err(error) = self.table.persist(&marks) {
-                // The source makes them durable before it changes anything here.
-                tracing::warn!(%error, "the write-intent log cannot be written");
-            }
+            self.files.mark_other_names(found);
             self.send_table();
         }
         true
     }
 
     fn send_table(&mut self) {
-        let marks = self.table.marks();
-        let everything = self.table.is_everything();
-        let items: Vec<ItemKey> = marks
-            .iter()
-            .filter_map(|mark| self.table.item(*mark))
-            .map(|item| ItemKey(item.encode()))
-            .collect();
-        for items in in_messages(items) {
-            self.peer.send(&ToSource::Marks { items, everything: false, last: false });
-        }
-        self.peer.send(&ToSource::Marks { items: Vec::new(), everything, last: true });
+        let (items, everything) = self.files.dirty_keys();
+        self.send_marks(items, everything);
     }
 }

@@ -136,12 +136,12 @@ impl TargetDataPath {
         quarantine.take_consent();
         // Repeated, because the control loop forgets a problem when it sees progress.
         let text = quarantine.question_text();
-        self.news.extend(text.map(|reason| VolumeNews::Trouble { reason }));
+        self.state.reports.events.extend(text.map(|reason| VolumeNews::Trouble { reason }));
         quarantine.question().is_none()
     }
 
     /// Begins a new stream. The source changes nothing here before it has this copy's marks.
-    pub(super) fn begin_stream(&mut self) {
+    pub(super) fn compare_copies(&mut self) {
         let quarantine = &mut self.quarantine;
         let is_due = quarantine.duty.as_ref().is_some_and(|duty| !duty.is_cleared);
         quarantine.awaits_sizes = is_due;
@@ -167,7 +167,7 @@ impl TargetDataPath {
             let Some(sides) = duty.directories.get_mut(&config.dir) else { continue };
             sides.replaced = *own;
             sides.incoming = incoming.get(usize::from(root)).copied();
-            sides.free_bytes = free_bytes(self.applier.places(), root);
+            sides.free_bytes = free_bytes(self.files.applier.places(), root);
             empty.extend(own.is_empty().then_some(&config.dir));
             if let (None, Some(concern)) = (&duty.question, sides.concern()) {
                 let place = config.dir.display().to_string();
@@ -189,13 +189,13 @@ impl TargetDataPath {
             Some(reason) => {
                 // The source reports this too, and hangs up.
                 self.peer.send(&ToSource::Failed { reason: reason.clone() });
-                self.news.push(VolumeNews::Trouble { reason });
+                self.state.reports.events.push(VolumeNews::Trouble { reason });
             }
         }
     }
 
     fn begin_resync(&mut self) {
-        self.quarantine.has_news |= self.fixer.kept() > 0;
+        self.quarantine.has_news |= self.files.resync.kept() > 0;
         let aside = self.quarantine.duty.as_ref().and_then(|duty| {
             let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
             let due = all.filter(|(config, _)| duty.directories.contains_key(&config.dir));
@@ -204,9 +204,9 @@ impl TargetDataPath {
             (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
         });
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        self.fixer = ResyncTarget::new(aside, now, self.quarantine.protocol)
+        self.files.resync = ResyncTarget::new(aside, now, self.quarantine.protocol)
             .rewriting(!self.settings.trust.holds());
-        self.send_marks();
+        self.search_marks();
     }
 
     /// If a step failed because the quarantine fills the disk, pauses the resync and says why.
@@ -226,9 +226,9 @@ impl TargetDataPath {
 
     /// Reports the quarantine folders if they have changed.
     pub(super) fn report_quarantine(&mut self) {
-        if std::mem::take(&mut self.quarantine.has_news) || self.fixer.kept() > 0 {
+        if std::mem::take(&mut self.quarantine.has_news) || self.files.resync.kept() > 0 {
             let folders = self.quarantine.records.note_folders(kept_aside(&self.settings));
-            self.news.push(VolumeNews::KeptAside(folders));
+            self.state.reports.events.push(VolumeNews::KeptAside(folders));
         }
     }
 
@@ -236,7 +236,7 @@ impl TargetDataPath {
     pub(super) fn end_quarantine(&mut self) {
         self.report_quarantine();
         if self.quarantine.duty.take().is_some() {
-            self.fixer = ResyncTarget::default();
+            self.files.resync = ResyncTarget::default();
             duty::end(&self.settings);
         }
     }

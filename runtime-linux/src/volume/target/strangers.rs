@@ -1,6 +1,7 @@
 //! What strangers write to a copy that follows.
 
 use havre_core::replication::target::{TargetInput, TargetState};
+use havre_replication::driver::TargetDriver as _;
 
 use super::TargetDataPath;
 use crate::volume::strangers::{self, ForeignWriterReport};
@@ -8,7 +9,7 @@ use crate::volume::strangers::{self, ForeignWriterReport};
 impl TargetDataPath {
     /// Whether connecting to the source must wait, because no comparison would last.
     pub(super) fn waits(&self) -> bool {
-        let connects = self.machine.state() == TargetState::Connecting;
+        let connects = self.state.machine.state() == TargetState::Connecting;
         self.looking.is_some() || connects && (self.strangers.busy() || self.quarantine.holds())
     }
 
@@ -19,15 +20,15 @@ impl TargetDataPath {
             active = true;
             match report {
                 ForeignWriterReport::Written { items, reason } => {
-                    let marks: Vec<_> = items.into_iter().map(|item| self.table.id(item)).collect();
-                    if let Err(error) = self.table.persist(&marks) {
+                    let marks: Vec<_> =
+                        items.into_iter().map(|item| self.files.dirty.id(item)).collect();
+                    if let Err(error) = self.files.dirty.persist(&marks) {
                         tracing::error!(%error, "what strangers have written cannot be noted");
                     }
                     self.input(TargetInput::Spoiled { error: reason });
-                    self.run();
                 }
                 ForeignWriterReport::Present { text, busy } => {
-                    self.news.extend(strangers::news(text, busy))
+                    self.state.reports.events.extend(strangers::news(text, busy))
                 }
             }
         }

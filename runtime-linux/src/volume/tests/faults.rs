@@ -11,12 +11,12 @@ use havre_core::{
     effect::{Outcome, VolumeNews, VolumeRequest},
 };
 use havre_harness::need;
-use havre_replication::files::dirty_set::AppendError;
+use havre_replication::files::intent_log::AppendError;
 use rustix::{fs::FallocateFlags, io::Errno};
 use tempfile::{TempDir, tempdir};
 
 use super::{Node, Pair, SyncTrust, ended, pattern, start, write_synced};
-use crate::volume::marklog::MarkLog;
+use crate::volume::marklog::open_log;
 
 /// A small file system of its own, so that it can be full.
 struct SmallDisk {
@@ -389,7 +389,7 @@ fn marks_find_room_on_a_full_disk_that_copies_on_write() {
     }
     let flags = rustix::fs::IFlags::COMPRESSED;
     rustix::fs::ioctl_setflags(File::open(&compressed).expect("open"), flags).expect("chattr");
-    let open = |dir| MarkLog::open(dir, "marks", CAPACITY).expect("the log opens").log;
+    let open = |dir| open_log(dir, "marks", CAPACITY).expect("the log opens").log;
     let mut logs = [open(&old), open(&compressed)];
     let mut ballast = File::create(disk.mount.join("ballast")).expect("create");
     for piece in [1 << 20, 4096] {

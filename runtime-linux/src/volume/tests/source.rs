@@ -13,6 +13,7 @@ use havre_core::{
     replication::source::SourceOrder,
 };
 use havre_harness::need;
+use havre_replication::driver::{SourceDriver as _, TargetDriver as _};
 
 use super::{
     super::{source::SourceDataPath, target::TargetDataPath},
@@ -39,16 +40,16 @@ fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
     let pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     fs::write(pair.source.path("big"), pattern(4 * KEPT_MAX, 3)).expect("write");
     let mut source = start(&pair.source);
-    source.order(OpId(1), SourceOrder::Admit { full: true });
+    source.command(OpId(1), SourceOrder::Admit { full: true });
     let waker = Arc::new(Waker::new().expect("a descriptor"));
     let settings = &pair.target.settings;
     let table = settings.open_marks().expect("a log");
     let target = TargetDataPath::start(settings, table, generation(1), &waker);
     let mut target = target.unwrap_or_else(|(_, error)| panic!("{error}"));
     let begun = Instant::now();
-    while source.kept_bytes() < 1 << 20 {
+    while source.kept_bytes() < 1 << 18 {
         source.turn();
-        if source.kept_bytes() < 1 << 20 {
+        if source.kept_bytes() < 1 << 18 {
             target.turn();
         }
         assert!(begun.elapsed() < PATIENCE, "nothing is copied");
@@ -62,9 +63,13 @@ fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
         std::thread::sleep(Duration::from_millis(1));
     }
     let caught_up = |news: &VolumeNews| matches!(news, VolumeNews::CaughtUp { .. });
-    while !target.news.iter().any(caught_up) {
+    while !target.state().reports.events.iter().any(caught_up) {
         let active = source.turn() | target.turn();
-        assert!(begun.elapsed() < 3 * PATIENCE, "it does not go on: {:?}", source.news);
+        assert!(
+            begun.elapsed() < 3 * PATIENCE,
+            "it does not go on: {:?}",
+            source.state.reports.events
+        );
         if !active {
             std::thread::sleep(Duration::from_micros(100));
         }
@@ -81,15 +86,17 @@ fn a_mount_that_somebody_takes_away_is_told_once_and_waited_for_no_more() {
     let mut source = start(&node);
     let polled = source.descriptors().len();
     source.turn();
-    assert!(source.news.is_empty());
+    assert!(source.state.reports.events.is_empty());
     crate::fuse::unmount(&node.dir).expect("unmount");
     let begun = Instant::now();
-    while source.news.is_empty() {
+    while source.state.reports.events.is_empty() {
         source.turn();
         assert!(begun.elapsed() < PATIENCE, "nobody noticed");
     }
     assert!(!source.turn(), "nothing is left to do");
-    let [VolumeNews::Failed { error }] = &source.news[..] else { panic!("{:?}", source.news) };
+    let [VolumeNews::Failed { error }] = &source.state.reports.events[..] else {
+        panic!("{:?}", source.state.reports.events)
+    };
     assert!(error.contains("was unmounted while it was replicated"), "{error}");
     assert_eq!(source.descriptors().len(), polled - 1, "it would always be ready");
     let table = source.end(&node.settings);
@@ -112,7 +119,7 @@ fn what_lies_on_another_file_system_is_told_when_it_is_asked_for() {
     }
     let error = application.join().expect("no panic");
     assert_eq!(error.kind(), std::io::ErrorKind::CrossesDevices);
-    let news = std::mem::take(&mut source.news);
+    let news = std::mem::take(&mut source.state.reports.events);
     source.end(&node.settings);
     crate::fuse::unmount(&inside).expect("unmount");
     let [VolumeNews::Warning(text)] = &news[..] else { panic!("{news:?}") };

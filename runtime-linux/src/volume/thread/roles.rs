@@ -21,7 +21,7 @@ use crate::volume::{
 impl VolumeThread {
     /// Ends the role, after which others may change the directories.
     pub(super) fn leave(&mut self) {
-        let served = !matches!(self.role, Some(DataPathRole::Idle { .. }));
+        let served = !matches!(self.roles.role, DataPathRole::Idle);
         let until = served.then(KnownCopyState::now);
         self.become_idle();
         self.labels.end();
@@ -29,7 +29,7 @@ impl VolumeThread {
             self.probed.uncovered();
         }
         if let Some(until) = until
-            && let Some(DataPathRole::Idle { table: Some(table) }) = &mut self.role
+            && let Some(table) = &mut self.table
             // One that is there is older: its search was broken off, and is still needed.
             && table.known().is_none()
             && let known = KnownCopyState::of(&self.settings, until).encode()
@@ -41,19 +41,16 @@ impl VolumeThread {
 
     /// Ends the role and takes its marks.
     fn become_idle(&mut self) {
-        let table = match self.role.take().expect("a role is set between turns") {
-            DataPathRole::Idle { table } => table,
-            DataPathRole::Source(source) => Some(source.end(&self.settings)),
-            DataPathRole::Target(target) => Some(target.end()),
-        };
-        self.role = Some(DataPathRole::Idle { table });
+        match std::mem::take(&mut self.roles.role) {
+            DataPathRole::Idle => {}
+            DataPathRole::Source(source) => self.table = Some(source.end(&self.settings)),
+            DataPathRole::Target(target) => self.table = Some(target.end()),
+        }
     }
 
     fn take_table(&mut self) -> Result<DirtySet, String> {
         self.become_idle();
-        if let Some(DataPathRole::Idle { table }) = &mut self.role
-            && let Some(table) = table.take()
-        {
+        if let Some(table) = self.table.take() {
             return Ok(table);
         }
         let explain = |error| format!("intent log: {error}");
@@ -88,7 +85,7 @@ impl VolumeThread {
         }
         let foreign = self.look()?;
         let table = self.take_table()?;
-        self.role = Some(DataPathRole::Idle { table: Some(table) });
+        self.table = Some(table);
         // A mount that waits to be served again would make this thread wait for itself.
         let held = |dir: &std::path::Path| mounting::is_held(&self.settings, dir);
         let is_held = self.settings.rfs.directories.iter().any(|config| held(&config.dir));
@@ -157,7 +154,7 @@ impl VolumeThread {
         duty::before_serving(&self.settings, &mut table);
         let made = SourceDataPath::start(&self.settings, table, generation, &self.waker);
         self.set_role(made.map(|mut source| {
-            source.machine.hold_barriers(held);
+            source.state.machine.hold_barriers(held);
             DataPathRole::Source(Box::new(source))
         }))
     }
@@ -211,19 +208,24 @@ impl VolumeThread {
         Ok(())
     }
 
-    fn set_role(&mut self, made: Result<DataPathRole, (DirtySet, String)>) -> Result<(), String> {
+    fn set_role(
+        &mut self,
+        made: Result<DataPathRole<SourceDataPath, TargetDataPath>, (DirtySet, String)>,
+    ) -> Result<(), String> {
         match made {
             Ok(mut role) => {
                 match &mut role {
-                    DataPathRole::Source(source) => self.probed.beneath(source.places.roots()),
+                    DataPathRole::Source(source) => {
+                        self.probed.beneath(source.files.places.roots())
+                    }
                     DataPathRole::Target(target) => self.probed.beneath(target.places().roots()),
-                    DataPathRole::Idle { .. } => {}
+                    DataPathRole::Idle => {}
                 }
-                self.role = Some(role);
+                self.roles.role = role;
                 Ok(())
             }
             Err((table, error)) => {
-                self.role = Some(DataPathRole::Idle { table: Some(table) });
+                self.table = Some(table);
                 Err(error)
             }
         }

@@ -12,7 +12,7 @@ use std::{
 
 use havre_core::rng::Rng;
 
-use crate::block::{BLOCK_BYTES, HEADER_BYTES, ImageFile, buffer::is_zero, image::lock};
+use crate::block::{BLOCK_BYTES, HEADER_BYTES, ImageFile, image::lock};
 
 static DISKS: Mutex<Vec<MemoryImage>> = Mutex::new(Vec::new());
 
@@ -67,7 +67,7 @@ impl MemoryImage {
     /// The virtual disk's blocks that are not zeros.
     pub(super) fn content(&self) -> Blocks {
         let mut blocks = self.state().blocks.clone();
-        blocks.retain(|at, block| *at >= HEADER_BYTES && !is_zero(block));
+        blocks.retain(|at, block| *at >= HEADER_BYTES && block.iter().any(|byte| *byte != 0));
         blocks
     }
 

@@ -1,13 +1,17 @@
 //! What a node keeps over a restart: its file system and its write-intent log.
 
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::{
+    io,
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+};
 
 use havre_core::{config::module::ReplicatedConfig, rng::Rng};
 use havre_replication::files::{
     directories::ReplicatedDirectories,
-    dirty_set::{AppendError, DirtySet, IntentLog},
+    dirty_set::DirtySet,
     exclusions::ExcludedEntries,
     geometry::FileGeometry,
+    intent_log::{IntentLog, IntentLogFile, IntentLogFiles},
 };
 
 use crate::files::fs::SimulatedFileSystem;
@@ -23,27 +27,31 @@ static EXCLUDED: LazyLock<ExcludedEntries> = LazyLock::new(|| {
     ExcludedEntries::new(&config).expect("the expression is valid")
 });
 
-#[derive(Debug, Clone, Default)]
-struct MemoryLog(Arc<Mutex<Vec<Vec<u8>>>>);
+/// The write-intent log is so small that it is compacted within a script.
+const LOG_BLOCK_BYTES: usize = 64;
+const LOG_BLOCKS: usize = 48;
 
-impl MemoryLog {
-    fn records(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+#[derive(Debug, Clone)]
+struct MemoryFile(Arc<Mutex<Vec<u8>>>);
+
+impl MemoryFile {
+    fn of(bytes: Vec<u8>) -> Self {
+        Self(Arc::new(Mutex::new(bytes)))
     }
 
-    fn fork(&self) -> Self {
-        Self(Arc::new(Mutex::new(self.records().clone())))
+    fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl IntentLog for MemoryLog {
-    fn append(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError> {
-        self.records().extend_from_slice(records);
+impl IntentLogFile for MemoryFile {
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        buffer.copy_from_slice(&self.bytes()[offset as usize..][..buffer.len()]);
         Ok(())
     }
 
-    fn replace(&mut self, records: &[Vec<u8>]) -> Result<(), AppendError> {
-        *self.records() = records.to_vec();
+    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.bytes()[offset as usize..][..bytes.len()].copy_from_slice(bytes);
         Ok(())
     }
 }
@@ -52,20 +60,25 @@ impl IntentLog for MemoryLog {
 #[derive(Debug, Clone)]
 pub(super) struct FileNode {
     pub(super) fs: SimulatedFileSystem,
-    log: MemoryLog,
+    log: [MemoryFile; 2],
 }
 
 impl FileNode {
     pub(super) fn new(clock: i64) -> Self {
-        Self { fs: SimulatedFileSystem::new(clock), log: MemoryLog::default() }
+        let log = [(); 2].map(|()| MemoryFile::of(vec![0; LOG_BLOCKS * LOG_BLOCK_BYTES]));
+        Self { fs: SimulatedFileSystem::new(clock), log }
+    }
+
+    fn fork_log(&self) -> [MemoryFile; 2] {
+        self.log.each_ref().map(|file| MemoryFile::of(file.bytes().clone()))
     }
 
     pub(super) fn fork(&self) -> Self {
-        Self { fs: self.fs.fork(), log: self.log.fork() }
+        Self { fs: self.fs.fork(), log: self.fork_log() }
     }
 
     pub(super) fn after_power_cut(&self, rng: &mut Rng) -> Self {
-        Self { fs: self.fs.after_power_cut(rng), log: self.log.fork() }
+        Self { fs: self.fs.after_power_cut(rng), log: self.fork_log() }
     }
 
     pub(super) fn places(&self) -> ReplicatedDirectories {
@@ -73,7 +86,17 @@ impl FileNode {
     }
 
     pub(super) fn dirty_set(&self) -> DirtySet {
-        let records = self.log.records().clone();
-        DirtySet::recovered(Box::new(self.log.clone()), &records, false).expect("it is whole")
+        let place = IntentLogFiles {
+            files: self.log.clone().map(|file| Box::new(file) as _),
+            lacks_one: false,
+            block_bytes: LOG_BLOCK_BYTES,
+            capacity_blocks: LOG_BLOCKS,
+        };
+        // The two headers hold the last nonces, so the next run draws other ones.
+        let nonce = |file: &MemoryFile| u64::from_le_bytes(file.bytes().as_chunks().0[2]);
+        let seed = nonce(&self.log[0]) ^ nonce(&self.log[1]).rotate_left(1);
+        let loaded = IntentLog::open(place, Rng::new(seed)).expect("it can be read");
+        assert!(!loaded.rotten, "nothing damages the log here");
+        DirtySet::recovered(loaded).expect("it can be written")
     }
 }

@@ -9,28 +9,27 @@ use havre_core::{
     config::module::{BarrierAcknowledgement, WriteMode},
     effect::VolumeNews,
     generation::{Generation, Origin},
-    ids::{ModuleId, NodeId, OpId},
-    machine::{Machine as _, Out},
+    ids::{ModuleId, NodeId, OpId, Seq},
     replication::{
-        intent::{Intent, MarkId, MarkSet},
-        item::{MarkedItem, ResyncStep, StepAnswer},
+        intent::{BatchId, Intent, MarkId, MarkSet},
+        item::{ResyncStep, StepAnswer},
         source::{
-            ApplyOutcome, PeerInput, ReplicationSource, RequestTicket, ResyncInput, SourceAction,
-            SourceConfig, SourceInput, SourceMode, SourceOrder, SourceRequest, SourceRequestKind,
+            ApplyOutcome, PeerInput, ReplicationSource, RequestTicket, RequestVerdict, ResyncInput,
+            SourceConfig, SourceInput, SourceMode, SourceOrder, SourceRequestKind,
         },
-        stream::{ItemKey, StreamElement, StreamHello, ToSource, ToTarget},
+        stream::{ItemKey, StreamElement, ToSource, ToTarget},
     },
     rng::Rng,
+    status::ResyncProgress,
     time::Instant,
 };
-use havre_replication::files::{
-    directories::ReplicatedDirectories,
-    dirty_set::DirtySet,
-    encoder::ChangeEncoder,
-    history::{CopyOrder, MarkedChanges},
-    links::LinkIndex,
-    resync::{CopyStop, CopyTally, ResyncSource},
-    selection::{DirtySelection, SelectionContext},
+use havre_replication::{
+    driver::{SourceDriver, SourceDriverState, SourceLink},
+    files::{
+        history::CopyOrder,
+        resync::{CopyStop, CopyTally, ResyncSource},
+        source::{AppliedChange, FileSource},
+    },
 };
 
 use super::node::{FileNode, GEOMETRY};
@@ -39,10 +38,10 @@ use crate::files::{
     script::{FileStep, PairAction, PathAction},
 };
 
-const GENERATION: Generation =
+pub(super) const GENERATION: Generation =
     Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Forced };
 const CHECKPOINT_PERIOD: Duration = Duration::from_micros(10);
-const CONFIG: SourceConfig = SourceConfig {
+pub(super) const CONFIG: SourceConfig = SourceConfig {
     module: ModuleId(1),
     signature: 1,
     contract: BarrierAcknowledgement::Received,
@@ -64,37 +63,31 @@ pub(super) struct CopyBatch {
 
 pub(super) struct Primary {
     pub(super) node: FileNode,
-    machine: ReplicationSource,
-    out: Out<SourceAction>,
+    state: SourceDriverState,
     now: Instant,
     application: SimulatedApplication,
-    places: ReplicatedDirectories,
-    dirty: DirtySet,
-    selection: DirtySelection,
-    links: LinkIndex,
-    encoder: ChangeEncoder,
-    history: MarkedChanges,
+    files: FileSource,
     calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, MarkSet)>,
     last_ticket: u32,
     /// The version of the stream, while the secondary is connected.
     protocol: Option<u16>,
     messages: VecDeque<(ToTarget, Vec<u8>)>,
+    kept: VecDeque<(Seq, (ToTarget, Vec<u8>))>,
     /// Grows whenever a resync ends or is given up.
     round: u64,
     resync: Option<ResyncSource>,
     due: Vec<(MarkId, CopyOrder)>,
     step: (Vec<u8>, Vec<u8>),
     answer: Option<StepAnswer>,
-    last_loss: String,
 }
 
 impl Primary {
     pub(super) fn new(node: FileNode, round: u64) -> Self {
         let (dirty, places) = (node.dirty_set(), node.places());
         let intent = Intent::recovered(dirty.marks());
+        let machine = ReplicationSource::new(CONFIG, GENERATION, intent, Rng::new(round));
         Self {
-            machine: ReplicationSource::new(CONFIG, GENERATION, intent, Rng::new(round)),
-            out: Out::new(),
+            state: SourceDriverState::new(machine),
             now: Instant::from_millis(1),
             application: SimulatedApplication::new(
                 node.fs.clone(),
@@ -102,22 +95,17 @@ impl Primary {
                 (round * 37) as u8,
             ),
             node,
-            places,
-            dirty,
-            selection: DirtySelection::default(),
-            links: LinkIndex::default(),
-            encoder: ChangeEncoder::default(),
-            history: MarkedChanges::new(GEOMETRY),
+            files: FileSource::new(places, dirty),
             calls: BTreeMap::new(),
             last_ticket: 0,
             protocol: None,
             messages: VecDeque::new(),
+            kept: VecDeque::new(),
             round,
             resync: None,
             due: Vec::new(),
             step: Default::default(),
             answer: None,
-            last_loss: String::new(),
         }
     }
 
@@ -127,7 +115,7 @@ impl Primary {
     }
 
     pub(super) const fn mode(&self) -> SourceMode {
-        self.machine.mode()
+        self.state.machine.mode()
     }
 
     pub(super) const fn is_alone(&self) -> bool {
@@ -139,7 +127,11 @@ impl Primary {
     }
 
     pub(super) fn last_loss(&self) -> &str {
-        &self.last_loss
+        let reason = self.state.reports.events.iter().rev().find_map(|event| match event {
+            VolumeNews::PeerLost { reason } => Some(reason.as_str()),
+            _ => None,
+        });
+        reason.unwrap_or_default()
     }
 
     pub(super) fn next_message(&mut self) -> Option<(ToTarget, Vec<u8>)> {
@@ -150,49 +142,27 @@ impl Primary {
         self.answer.take()
     }
 
-    fn input(&mut self, input: SourceInput) {
-        self.machine.handle(self.now, input, &mut self.out);
-    }
-
-    fn handle(&mut self, input: SourceInput) {
-        self.input(input);
-        self.run();
-    }
-
-    fn run(&mut self) {
-        while !self.out.is_empty() {
-            let actions: Vec<_> = self.out.drain().collect();
-            actions.into_iter().for_each(|action| self.act(action));
-        }
-    }
-
     pub(super) fn mark_everything(&mut self) {
-        self.handle(SourceInput::Marked { marks: vec![MarkId::EVERYTHING], reason: String::new() });
+        self.input(SourceInput::Marked { marks: vec![MarkId::EVERYTHING], reason: String::new() });
     }
 
     pub(super) fn lose_secondary(&mut self, reason: &str) {
-        self.handle(SourceInput::Peer(PeerInput::Gone { reason: reason.to_owned() }));
+        self.input(SourceInput::Peer(PeerInput::Gone { reason: reason.to_owned() }));
     }
 
     pub(super) fn go_on_alone(&mut self) {
         self.lose_secondary("the secondary has left");
-        self.handle(SourceInput::Order { op: OpId(1), order: SourceOrder::Solo(GENERATION) });
+        self.input(SourceInput::Order { op: OpId(1), order: SourceOrder::Solo(GENERATION) });
     }
 
-    pub(super) fn connect(&mut self, protocol: u16) {
-        self.handle(SourceInput::Order { op: OpId(1), order: SourceOrder::Solo(GENERATION) });
-        self.handle(SourceInput::Order { op: OpId(1), order: SourceOrder::Admit { full: false } });
-        self.protocol = Some(protocol);
-        let (module, signature) = (CONFIG.module, CONFIG.signature);
-        let hello =
-            StreamHello { protocol, module, signature, generation: GENERATION, resume: None };
-        self.handle(SourceInput::Peer(PeerInput::Connected(hello)));
+    pub(super) fn admit(&mut self) {
+        self.input(SourceInput::Order { op: OpId(1), order: SourceOrder::Solo(GENERATION) });
+        self.input(SourceInput::Order { op: OpId(1), order: SourceOrder::Admit { full: false } });
     }
 
     pub(super) fn wait_for_checkpoint(&mut self) {
         self.now += CHECKPOINT_PERIOD;
-        self.machine.handle_timeout(self.now, &mut self.out);
-        self.run();
+        self.handle_timeout(self.now);
     }
 
     /// Whether the kernel would send a call while earlier ones are held. Writes come from its
@@ -211,190 +181,55 @@ impl Primary {
         else {
             return false;
         };
-        let mut context = SelectionContext {
-            alone: self.is_alone(),
-            table: &mut self.dirty,
-            places: &self.places,
-            files: &mut self.application,
-            links: &mut self.links,
-            root: 0,
-        };
-        let marks = self.selection.marks(&mut context, call.operation());
-        for mark in marks.as_slice() {
-            if !self.machine.ships()
-                && !self.machine.intent().has(*mark)
-                && let Some(item) = self.dirty.item(*mark)
-            {
-                self.history.begin(*mark, item);
-            }
-        }
+        let (machine, kind) = (&self.state.machine, SourceRequestKind::Change);
+        let change = self.files.request(machine, &mut self.application, call.operation(), kind);
         self.last_ticket += 1;
         let ticket = RequestTicket(self.last_ticket);
-        let change = SourceRequest { kind: SourceRequestKind::Change, bytes: 1, marks };
-        self.calls.insert(ticket, (step.clone(), call, marks));
-        self.handle(SourceInput::Submit { ticket, change });
+        self.calls.insert(ticket, (step.clone(), call, change.marks));
+        self.input(SourceInput::Submit { ticket, change });
         true
     }
 
-    fn apply(&mut self, ticket: RequestTicket) {
-        let ((_, call, marks), ships) = (&self.calls[&ticket], self.machine.ships());
-        if ships {
-            self.encoder.before(
-                ticket,
-                call.operation(),
-                &mut self.application,
-                &mut self.links,
-                &self.places,
-            );
+    fn send_with(&mut self, message: ToTarget, payload: Vec<u8>) {
+        // The steps of a resync are never sent again.
+        if let (ToTarget::Element { seq, .. }, true) = (&message, self.state.machine.ships()) {
+            self.kept.push_back((*seq, (message.clone(), payload.clone())));
         }
-        let done = self.application.apply(call);
-        for mark in marks.as_slice() {
-            match self.dirty.item(*mark).filter(|_| !ships) {
-                Some(item) => self.history.applied(*mark, item, call.operation()),
-                None => self.history.forget(*mark),
-            }
-        }
-        match done {
-            Ok(time) if ships => {
-                time.into_iter().for_each(|(id, time)| self.encoder.after(ticket, 0, id, time));
-                self.encoder.cross(ticket, &call.changes, &self.places);
-            }
-            _ => self.encoder.forget(ticket),
-        }
-        let applied = if done.is_ok() { ApplyOutcome::Changed } else { ApplyOutcome::Refused };
-        self.input(SourceInput::Applied { ticket, applied });
-    }
-
-    fn send(&mut self, message: ToTarget, payload: Vec<u8>) {
         self.messages.extend(self.protocol.map(|_| (message, payload)));
-    }
-
-    fn tell_marks(&mut self, marks: &[MarkId], cleared: bool) {
-        let items = marks.iter().filter_map(|mark| self.dirty.item(*mark));
-        let messages = self.machine.marked_messages(items.map(|it| ItemKey(it.encode())), cleared);
-        messages.into_iter().for_each(|message| self.send(message, Vec::new()));
     }
 
     fn end_round(&mut self) {
         (self.round, self.resync, self.answer) = (self.round + 1, None, None);
         self.due.clear();
-        self.history.discard();
+        self.files.history.discard();
     }
 
-    fn act(&mut self, action: SourceAction) {
-        match action {
-            SourceAction::PersistMarks { batch, marks } => {
-                self.tell_marks(&marks, false);
-                let result = self.dirty.persist(&marks);
-                self.input(SourceInput::MarksPersisted { batch, result });
+    pub(super) fn take_messages(&mut self, messages: Vec<ToSource>) {
+        for message in messages {
+            if let ToSource::Hello(hello) = &message {
+                self.protocol = Some(hello.protocol);
             }
-            SourceAction::TellMarks { marks } => self.tell_marks(&marks, false),
-            SourceAction::ClearMarks { marks } => {
-                marks.iter().for_each(|mark| self.history.forget(*mark));
-                self.tell_marks(&marks, true);
-                self.dirty.clear_now(&marks);
-            }
-            SourceAction::Apply { ticket } => self.apply(ticket),
-            SourceAction::Ship { ticket, seq, sync } => {
-                let (_, call, _) = &self.calls[&ticket];
-                let encoded = self.encoder.encode(ticket, 0, &call.changes);
-                let payload = encoded.payload.unwrap_or_else(|| call.payload.clone());
-                let element = StreamElement::Change { change: encoded.changes, sync };
-                self.send(ToTarget::Element { seq, element }, payload);
-                if encoded.needs_resync {
-                    self.input(SourceInput::Peer(PeerInput::Gone {
-                        reason: "it cannot be shipped".into(),
-                    }));
-                }
-            }
-            SourceAction::Complete { ticket, .. } => self.complete(ticket),
-            SourceAction::SyncAll => {
-                self.node.fs.sync_all();
-                self.input(SourceInput::Synced { ok: true });
-            }
-            SourceAction::Send(message) => self.send(message, Vec::new()),
-            SourceAction::ShipItem { seq, .. } => {
-                let (body, payload) = std::mem::take(&mut self.step);
-                let element = StreamElement::Item { item: ItemKey::default(), body };
-                self.send(ToTarget::Element { seq, element }, payload);
-            }
-            SourceAction::Discard => {
-                self.encoder.discard();
-                self.end_round();
-            }
-            SourceAction::CopyItem { item: mark } => {
-                let item = self.dirty.item(mark).cloned().expect("a mark stands for an item");
-                self.due.push((mark, self.history.take(mark, item)));
-            }
-            SourceAction::Enumerate { .. } => self.enumerate(),
-            SourceAction::Disconnect => self.protocol = None,
-            SourceAction::News(VolumeNews::CaughtUp { .. }) => {
-                self.dirty.void_hints();
-                self.end_round();
-            }
-            SourceAction::News(VolumeNews::PeerLost { reason }) => self.last_loss = reason,
-            SourceAction::News(_)
-            | SourceAction::Finished { .. }
-            | SourceAction::Flush { .. }
-            | SourceAction::Resend { .. } => {}
-        }
-    }
-
-    fn complete(&mut self, ticket: RequestTicket) {
-        self.calls.remove(&ticket);
-        if self.calls.is_empty() {
-            for id in self.application.close_unused() {
-                self.selection.closed(id);
-                self.encoder.closed(id);
+            if self.protocol.is_some() {
+                self.receive(message);
             }
         }
-    }
-
-    fn enumerate(&mut self) {
-        let whole = self.places.tops().flat_map(|directory| {
-            [MarkedItem::Attributes { at: directory.clone() }, MarkedItem::Tree { directory }]
-        });
-        let items: Vec<MarkId> = whole.map(|item| self.dirty.id(item)).collect();
-        items.iter().for_each(|item| self.history.doubt(*item));
-        self.input(SourceInput::Resync(ResyncInput::Items { items, last: true }));
-    }
-
-    pub(super) fn receive(&mut self, message: ToSource) {
-        let input = match message {
-            _ if self.protocol.is_none() => return,
-            ToSource::Marks { items, everything, last } => {
-                let items = items.iter().map(|item| MarkedItem::decode(&item.0).expect("an item"));
-                let mut marks: Vec<MarkId> = items.map(|item| self.dirty.id(item)).collect();
-                marks.extend(everything.then_some(MarkId::EVERYTHING));
-                marks.iter().for_each(|mark| self.history.forget(*mark));
-                PeerInput::Marks { marks, last }
-            }
-            ToSource::Ack { received, durable } => PeerInput::Ack { received, durable },
-            ToSource::Answer { body, .. } => {
-                self.dirty.void_hints();
-                self.answer = StepAnswer::decode(&body).ok();
-                return;
-            }
-            ToSource::Failed { reason } => PeerInput::Gone { reason },
-            ToSource::Hello(_) | ToSource::SizesWanted | ToSource::Verified(_) => return,
-        };
-        self.handle(SourceInput::Peer(input));
     }
 
     /// What the machine has ordered to be copied, and who copies it.
     pub(super) fn next_batch(&mut self) -> Option<(ResyncSource, CopyBatch)> {
         let (items, orders): (Vec<_>, Vec<_>) = self.due.drain(..).unzip();
         items.first()?;
-        let hints = if self.resync.is_none() { self.dirty.hints() } else { Vec::new() };
+        let hints = if self.resync.is_none() { self.files.dirty.hints() } else { Vec::new() };
         let protocol = self.protocol?;
-        let new = || ResyncSource::new(self.places.clone(), self.history.counter(), protocol);
+        let new =
+            || ResyncSource::new(self.files.places.clone(), self.files.history.counter(), protocol);
         Some((self.resync.take().unwrap_or_else(new), CopyBatch { items, orders, hints }))
     }
 
     pub(super) fn ship_step(&mut self, item: MarkId, step: &ResyncStep, payload: Vec<u8>) {
         let bytes = payload.len() as u32;
         self.step = (step.encode(), payload);
-        self.handle(SourceInput::Resync(ResyncInput::Step { item, bytes }));
+        self.input(SourceInput::Resync(ResyncInput::Step { item, bytes }));
     }
 
     pub(super) fn batch_ended(
@@ -406,12 +241,147 @@ impl Primary {
         self.resync = Some(source);
         if let Err(error) = copied {
             return self
-                .handle(SourceInput::Resync(ResyncInput::Failed { error: error.to_string() }));
+                .input(SourceInput::Resync(ResyncInput::Failed { error: error.to_string() }));
         }
         for item in items.iter().copied() {
             let done = ResyncInput::Done { item, bytes_compared: 0, bytes_copied: 0 };
-            self.input(SourceInput::Resync(done));
+            self.tell(SourceInput::Resync(done));
         }
         self.run();
+    }
+}
+
+impl SourceLink for Primary {
+    fn listen(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn send(&mut self, message: &ToTarget) {
+        self.send_with(message.clone(), Vec::new());
+    }
+
+    fn resend(&mut self, after: Seq) {
+        let later = self.kept.iter().filter(|(seq, _)| *seq > after);
+        self.messages.extend(later.map(|(_, frame)| frame.clone()));
+    }
+
+    fn release(&mut self, received: Seq) {
+        while self.kept.pop_front_if(|(seq, _)| *seq <= received).is_some() {}
+    }
+
+    fn disconnect(&mut self) {
+        self.protocol = None;
+    }
+}
+
+impl SourceDriver for Primary {
+    fn state(&mut self) -> &mut SourceDriverState {
+        &mut self.state
+    }
+
+    fn link(&mut self) -> &mut impl SourceLink {
+        self
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn key_of(&self, mark: MarkId) -> Option<ItemKey> {
+        self.files.key_of(mark)
+    }
+
+    fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String> {
+        self.files.marks_of_target(items)
+    }
+
+    fn persist_marks(&mut self, batch: BatchId, marks: Vec<MarkId>) {
+        let result = self.files.dirty.persist(&marks);
+        self.tell(SourceInput::MarksPersisted { batch, result });
+    }
+
+    fn clear_marks(&mut self, marks: Vec<MarkId>) {
+        marks.iter().for_each(|mark| self.files.history.forget(*mark));
+        self.files.dirty.clear_now(&marks);
+    }
+
+    fn apply(&mut self, ticket: RequestTicket) {
+        let (_, call, marks) = &self.calls[&ticket];
+        let operation = call.operation();
+        if self.state.machine.ships() {
+            self.files.before_shipped_change(ticket, operation, &mut self.application);
+        }
+        let done = self.application.apply(call).ok();
+        let (changes, modified) = (done.map(|_| &call.changes[..]), done.flatten());
+        let change = AppliedChange { ticket, marks: *marks, operation, changes, modified };
+        self.files.applied(&self.state.machine, change);
+        let applied = if done.is_some() { ApplyOutcome::Changed } else { ApplyOutcome::Refused };
+        self.tell(SourceInput::Applied { ticket, applied });
+    }
+
+    fn flush(&mut self, _: RequestTicket) {
+        unreachable!("scripts have no barriers");
+    }
+
+    fn ship(&mut self, ticket: RequestTicket, seq: Seq, sync: bool) {
+        let (_, call, _) = &self.calls[&ticket];
+        let encoded = self.files.encoder.encode(ticket, 0, &call.changes);
+        let payload = encoded.payload.unwrap_or_else(|| call.payload.clone());
+        if encoded.needs_resync {
+            self.give_up_stream("it cannot be shipped".into());
+        }
+        let element = StreamElement::Change { change: encoded.changes, sync };
+        self.send_with(ToTarget::Element { seq, element }, payload);
+    }
+
+    fn complete(&mut self, ticket: RequestTicket, _: RequestVerdict) {
+        self.calls.remove(&ticket);
+        if self.calls.is_empty() {
+            self.application.close_unused().into_iter().for_each(|id| self.files.closed(id));
+        }
+    }
+
+    fn sync_all(&mut self) {
+        self.node.fs.sync_all();
+        self.tell(SourceInput::Synced { ok: true });
+    }
+
+    fn enumerate(&mut self, _: bool) {
+        let items = self.files.whole_copy();
+        self.tell(SourceInput::Resync(ResyncInput::Items { items, last: true }));
+    }
+
+    fn copy_item(&mut self, item: MarkId) {
+        self.due.push((item, self.files.copy_order(item).expect("a mark stands for an item")));
+    }
+
+    fn ship_item(&mut self, seq: Seq) {
+        let (body, payload) = std::mem::take(&mut self.step);
+        let element = StreamElement::Item { item: ItemKey::default(), body };
+        self.send_with(ToTarget::Element { seq, element }, payload);
+    }
+
+    fn step_answered(&mut self, _: &ItemKey, body: &[u8]) -> Result<(), String> {
+        self.answer = Some(StepAnswer::decode(body).map_err(|error| error.to_string())?);
+        self.files.dirty.void_hints();
+        Ok(())
+    }
+
+    fn progress(&self, counted: ResyncProgress) -> ResyncProgress {
+        counted
+    }
+
+    fn discard(&mut self) {
+        self.files.encoder.discard();
+        self.end_round();
+    }
+
+    fn caught_up(&mut self) {
+        self.files.dirty.void_hints();
+        self.end_round();
+    }
+
+    fn verified(&mut self, _: &[u8]) -> Result<(), String> {
+        Ok(())
     }
 }

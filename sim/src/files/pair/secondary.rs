@@ -1,140 +1,165 @@
-//! The secondary: carries out the stream at once, and syncs only when it is told to.
+//! The secondary: carries out the stream at once, and syncs only when its machine says so.
 
 use havre_core::{
-    ids::Seq,
+    effect::VolumeNews,
     replication::{
-        item::{MarkedItem, ResyncStep},
-        record::ReplicatedChange,
-        stream::{ItemKey, StreamElement, ToSource, ToTarget},
+        item::MarkedItem,
+        stream::{ItemKey, ToSource, ToTarget},
+        target::{ReplicationTarget, SYNC_PERIOD, TargetConfig, TargetInput},
     },
+    time::Instant,
 };
 use havre_replication::{
+    driver::{TargetDriver, TargetDriverState, TargetLink},
     files::{
-        apply::ChangeApplier, dirty_set::DirtySet, links::under_other_names, resync::ResyncTarget,
+        apply::ChangeApplier, links::under_other_names, resync::ResyncTarget, target::FileTarget,
     },
     verify::{CopyDifference, repair::prepare_repair},
 };
 
-use super::node::FileNode;
+use super::{
+    node::FileNode,
+    primary::{CONFIG, GENERATION},
+};
 
 pub(super) struct Secondary {
     pub(super) node: FileNode,
-    dirty: DirtySet,
-    applier: ChangeApplier,
-    resync: ResyncTarget,
-    /// What it has received and what is durable, while it is connected.
-    stream: Option<(Seq, Seq)>,
+    state: TargetDriverState,
+    files: FileTarget,
+    now: Instant,
+    /// The version of the stream that it speaks.
+    protocol: u16,
+    messages: Vec<ToSource>,
+}
+
+fn new_state(now: Instant) -> TargetDriverState {
+    let (module, signature) = (CONFIG.module, CONFIG.signature);
+    let answer_timeout = CONFIG.send_timeout;
+    let config = TargetConfig { module, signature, generation: GENERATION, answer_timeout };
+    TargetDriverState::new(ReplicationTarget::new(config, now))
 }
 
 impl Secondary {
     pub(super) fn new(node: FileNode) -> Self {
-        let (dirty, applier) = (node.dirty_set(), ChangeApplier::new(node.places(), usize::MAX));
-        Self { node, dirty, applier, resync: ResyncTarget::default(), stream: None }
+        let files =
+            FileTarget::new(node.dirty_set(), ChangeApplier::new(node.places(), usize::MAX));
+        let now = Instant::ZERO;
+        Self { node, state: new_state(now), files, now, protocol: 0, messages: Vec::new() }
     }
 
-    pub(super) fn mark(&mut self, item: MarkedItem) {
-        let mark = self.dirty.id(item);
-        self.dirty.persist(&[mark]).expect("the log takes everything");
+    pub(super) fn damaged(&mut self, item: MarkedItem) {
+        let mark = self.files.dirty.id(item);
+        self.files.dirty.persist(&[mark]).expect("the log takes everything");
     }
 
     pub(super) fn prepare_repair(&mut self, differences: &[CopyDifference]) {
-        let failed = prepare_repair(self.applier.places(), &mut self.dirty, differences, "verify");
+        let FileTarget { applier, dirty, .. } = &mut self.files;
+        let failed = prepare_repair(applier.places(), dirty, differences, "verify");
         let failed = failed.expect("the log takes everything");
         assert!(failed.is_empty(), "the disk works: {failed:?}");
     }
 
-    pub(super) fn sync(&mut self) -> Option<ToSource> {
-        let (received, durable) = self.stream.as_mut()?;
+    /// Begins to follow anew, and returns its greeting.
+    pub(super) fn follow(&mut self, protocol: u16) -> Vec<ToSource> {
+        // A daemon syncs what an earlier role has left in the cache.
         self.node.fs.sync_all();
-        *durable = *received;
-        Some(ToSource::Ack { received: *received, durable: *durable })
+        (self.state, self.protocol) = (new_state(self.now), protocol);
+        self.input(TargetInput::Connected);
+        std::mem::take(&mut self.messages)
+    }
+
+    /// Connects again after a cut, and returns its greeting.
+    pub(super) fn reconnect(&mut self) -> Vec<ToSource> {
+        self.input(TargetInput::Disconnected { reason: "the stream is cut".into() });
+        self.input(TargetInput::Connected);
+        std::mem::take(&mut self.messages)
+    }
+
+    pub(super) fn wait_for_sync(&mut self) -> Vec<ToSource> {
+        self.now += SYNC_PERIOD;
+        self.handle_timeout(self.now);
+        std::mem::take(&mut self.messages)
     }
 
     pub(super) fn receive(&mut self, message: ToTarget, payload: &[u8]) -> Vec<ToSource> {
         match message {
-            ToTarget::Accept { after, protocol, .. } => {
-                // A daemon syncs what an earlier role or stream has left in the cache.
-                self.node.fs.sync_all();
-                self.stream = Some((after, after));
-                self.applier.unbind_all();
-                self.resync = ResyncTarget::new(None, 0, protocol);
-                let items: Vec<_> = self.dirty.items().cloned().collect();
-                let more =
-                    under_other_names(self.applier.places(), &items).expect("it can be read");
-                more.into_iter().for_each(|item| self.mark(item));
-                let marks = self.dirty.marks();
-                let items = marks.iter().filter_map(|mark| self.dirty.item(*mark));
-                let items = items.map(|item| ItemKey(item.encode())).collect();
-                return vec![ToSource::Marks {
-                    items,
-                    everything: self.dirty.is_everything(),
-                    last: true,
-                }];
+            ToTarget::Element { seq, element } if self.accepts(seq, &element) => {
+                let answer = self.files.carry_out(&element, payload).map_err(|it| it.text);
+                let result = answer.map(|answer| self.messages.extend(answer));
+                self.input(TargetInput::Applied { seq, result });
             }
-            _ if self.stream.is_none() => {}
-            ToTarget::MarksHeld => self.dirty.clear_all(),
-            ToTarget::Marked { items, cleared } => {
-                let items = items.iter().map(|item| MarkedItem::decode(&item.0).expect("an item"));
-                let marks: Vec<_> = items.map(|item| self.dirty.id(item)).collect();
-                if cleared {
-                    self.dirty.clear_told(&marks);
-                } else {
-                    self.dirty.persist_told(&marks).expect("the log takes everything");
-                }
-            }
-            ToTarget::Element { seq, element } => return self.take(seq, &element, payload),
-            _ => {}
+            ToTarget::Element { .. } => {}
+            other => self.input(TargetInput::Message(other)),
         }
-        Vec::new()
+        self.files.save_marks().expect("the log takes everything");
+        self.input(TargetInput::BatchEnd);
+        self.state.reports.events.clear();
+        std::mem::take(&mut self.messages)
+    }
+}
+
+impl TargetLink for Secondary {
+    fn connect(&mut self, _: Instant) -> Result<(), String> {
+        Ok(())
     }
 
-    fn take(&mut self, seq: Seq, element: &StreamElement, payload: &[u8]) -> Vec<ToSource> {
-        let answer = match self.carry_out(element, payload) {
-            Ok(answer) => answer,
-            Err(reason) => {
-                self.stream = None;
-                return vec![ToSource::Failed { reason }];
-            }
-        };
-        let durable = self.stream.map_or(seq, |(_, durable)| durable);
-        self.stream = Some((seq, durable));
-        let ack = if element.wants_sync() {
-            self.sync()
-        } else {
-            Some(ToSource::Ack { received: seq, durable })
-        };
-        answer.into_iter().chain(ack).collect()
+    fn send(&mut self, message: &ToSource) {
+        let mut message = message.clone();
+        if let ToSource::Hello(hello) = &mut message {
+            hello.protocol = self.protocol;
+        }
+        self.messages.push(message);
     }
 
-    fn carry_out(
-        &mut self,
-        element: &StreamElement,
-        payload: &[u8],
-    ) -> Result<Option<ToSource>, String> {
-        match element {
-            StreamElement::Change { change, .. } => {
-                let mut bytes = &change[..];
-                while !bytes.is_empty() {
-                    let (change, used) = ReplicatedChange::decode(bytes).expect("a change");
-                    bytes = &bytes[used..];
-                    self.applier.apply(&change, payload).map_err(|error| error.to_string())?;
-                }
-                self.applier.mark_leftovers(&mut self.dirty).map(|()| None)
-            }
-            StreamElement::Item { item, body } => {
-                let step = ResyncStep::decode(body).expect("a step");
-                let answer =
-                    self.resync.step(self.applier.places(), &mut self.dirty, &step, payload);
-                let answer = answer.map_err(|error| format!("{error}, at {step:?}"))?;
-                Ok(answer
-                    .map(|answer| ToSource::Answer { item: item.clone(), body: answer.encode() }))
-            }
-            StreamElement::CaughtUp { .. } => {
-                self.node.fs.sync_all();
-                self.dirty.resync_ended();
-                Ok(None)
-            }
-            StreamElement::SyncPoint | StreamElement::Verify(_) => Ok(None),
+    fn disconnect(&mut self, _: Instant) {}
+}
+
+impl TargetDriver for Secondary {
+    fn state(&mut self) -> &mut TargetDriverState {
+        &mut self.state
+    }
+
+    fn link(&mut self) -> &mut impl TargetLink {
+        self
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn begin_stream(&mut self) {
+        self.files.applier.unbind_all();
+        self.files.resync = ResyncTarget::new(None, 0, self.protocol);
+        let items: Vec<_> = self.files.dirty.items().cloned().collect();
+        let found = under_other_names(self.files.applier.places(), &items);
+        self.files.mark_other_names(found);
+        let (items, everything) = self.files.dirty_keys();
+        self.send_marks(items, everything);
+    }
+
+    fn forget_marks(&mut self) {
+        self.files.dirty.clear_all();
+    }
+
+    fn mark(&mut self, items: &[ItemKey]) {
+        self.files.mark(items);
+    }
+
+    fn unmark(&mut self, items: &[ItemKey]) {
+        self.files.unmark(items);
+    }
+
+    fn sync_all(&mut self) {
+        match self.files.take_unflushed() {
+            Some(files) => files.iter().for_each(|it| it.file.sync().expect("it is open")),
+            None => self.node.fs.sync_all(),
+        }
+        self.tell(TargetInput::Synced { ok: true });
+    }
+
+    fn observe(&mut self, event: &VolumeNews) {
+        if let VolumeNews::CaughtUp { .. } = event {
+            self.files.dirty.resync_ended();
         }
     }
 }

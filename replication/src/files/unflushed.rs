@@ -7,26 +7,21 @@ const FLUSHED_FEW: usize = 4;
 
 /// What changed since the last sync.
 #[derive(Debug, Default)]
-pub(super) struct Dirty {
-    pub(super) files: Vec<DirtyFile>,
+pub(super) struct UnflushedChanges {
+    pub(super) files: Vec<ChangedFile>,
     /// More than those files: names, or files that cannot be flushed by themselves.
     pub(super) everything: bool,
 }
 
 /// An open file that changed.
 #[derive(Debug)]
-pub(super) struct DirtyFile {
+pub(super) struct ChangedFile {
     pub(super) id: FileId,
     /// Not its attributes.
     pub(super) only_data: bool,
 }
 
-impl Dirty {
-    /// Whether its files can be flushed one by one.
-    pub(super) fn is_few(&self) -> bool {
-        !self.everything && self.files.len() <= FLUSHED_FEW
-    }
-
+impl UnflushedChanges {
     /// Takes note of a change that was carried out.
     pub(super) fn note(&mut self, change: &ReplicatedChange) {
         match change {
@@ -59,7 +54,7 @@ impl Dirty {
         match self.files.iter_mut().find(|file| file.id == id) {
             Some(file) => file.only_data &= only_data,
             None => {
-                self.files.push(DirtyFile { id, only_data });
+                self.files.push(ChangedFile { id, only_data });
                 self.everything |= self.files.len() > FLUSHED_FEW;
             }
         }
@@ -72,8 +67,8 @@ mod tests {
 
     use super::*;
 
-    fn after(changes: &[ReplicatedChange]) -> Dirty {
-        let mut dirty = Dirty::default();
+    fn after(changes: &[ReplicatedChange]) -> UnflushedChanges {
+        let mut dirty = UnflushedChanges::default();
         changes.iter().for_each(|change| dirty.note(change));
         dirty
     }

@@ -1,53 +1,76 @@
 //! The intent log keeps what it acknowledged, across torn tails, rot and compaction.
 
-use std::{
-    fs,
-    io::{Read as _, Seek as _, SeekFrom, Write as _},
-    path::Path,
-};
+use std::sync::{Arc, Mutex};
 
+use havre_core::rng::Rng;
 use proptest::prelude::*;
-use tempfile::tempdir;
 
 use super::*;
 
+const BLOCK: usize = 4096;
 const CAPACITY: u64 = 256 * 1024;
+const RECORD_BYTES_MAX: usize = FRAME_BLOCKS_MAX * BLOCK - FRAME_HEAD - 4;
 
-fn open(dir: &Path) -> LoadedMarkLog {
-    MarkLog::open(dir, "marks", CAPACITY).expect("the log opens")
+#[derive(Debug, Clone)]
+struct MemoryFile(Arc<Mutex<Vec<u8>>>);
+
+impl IntentLogFile for MemoryFile {
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        buffer.copy_from_slice(&self.0.lock().expect("lock")[offset as usize..][..buffer.len()]);
+        Ok(())
+    }
+
+    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.0.lock().expect("lock")[offset as usize..][..bytes.len()].copy_from_slice(bytes);
+        Ok(())
+    }
 }
 
-fn damage(path: &Path, offset: u64) {
-    let mut file = OpenOptions::new().read(true).write(true).open(path).expect("the file is there");
-    let mut byte = [0u8];
-    file.seek(SeekFrom::Start(offset)).expect("seek");
-    file.read_exact(&mut byte).expect("read");
-    byte[0] ^= 0x40;
-    file.seek(SeekFrom::Start(offset)).expect("seek");
-    file.write_all(&byte).expect("write");
+struct Disk {
+    files: [MemoryFile; 2],
+    capacity: u64,
+    lacks_one: bool,
+    rng: Mutex<Rng>,
 }
 
-/// The file that holds the newest generation.
-fn active_path(log: &MarkLog, dir: &Path) -> PathBuf {
-    file_path(dir, "marks", if log.active == 0 { 'a' } else { 'b' })
+impl Disk {
+    fn new(capacity: u64) -> Self {
+        let files = [(); 2].map(|()| MemoryFile(Arc::new(Mutex::new(vec![0; capacity as usize]))));
+        Self { files, capacity, lacks_one: false, rng: Mutex::new(Rng::new(1)) }
+    }
+
+    fn open(&self) -> LoadedIntentLog {
+        let place = IntentLogFiles {
+            files: self.files.clone().map(|file| Box::new(file) as _),
+            lacks_one: self.lacks_one,
+            block_bytes: BLOCK,
+            capacity_blocks: self.capacity as usize / BLOCK,
+        };
+        let seed = self.rng.lock().expect("lock").next_u64();
+        IntentLog::open(place, Rng::new(seed)).expect("the log opens")
+    }
+
+    /// Spoils a byte of the file that holds the newest generation.
+    fn damage(&self, log: &IntentLog, offset: u64) {
+        self.files[log.active].0.lock().expect("lock")[offset as usize] ^= 0x40;
+    }
 }
 
 #[test]
 fn appended_records_are_found_again_in_order() {
-    let dir = tempdir().expect("tempdir");
-    let mut log = open(dir.path()).log;
+    let disk = Disk::new(CAPACITY);
+    let mut log = disk.open().log;
     log.append(&["one", "two"]).expect("append");
     log.append(&["three"]).expect("append");
-    let loaded = open(dir.path());
+    let loaded = disk.open();
     assert!(!loaded.rotten);
     assert_eq!(loaded.records, [b"one".to_vec(), b"two".to_vec(), b"three".to_vec()]);
 }
 
 #[test]
 fn a_log_longer_than_what_is_read_at_once_is_read_whole() {
-    let dir = tempdir().expect("tempdir");
-    let capacity = (4 * WINDOW_BLOCKS * BLOCK) as u64;
-    let reopen = || MarkLog::open(dir.path(), "marks", capacity).expect("the log opens");
+    let disk = Disk::new((4 * WINDOW_BLOCKS * BLOCK) as u64);
+    let reopen = || disk.open();
     let mut log = reopen().log;
     let records: Vec<Vec<u8>> = (0..7).map(|n| vec![n; RECORD_BYTES_MAX - 5]).collect();
     for one in &records[..6] {
@@ -60,62 +83,62 @@ fn a_log_longer_than_what_is_read_at_once_is_read_whole() {
     assert_eq!(loaded.records[10], records[5]);
     // The last frame is whole, the one before is damaged.
     log.append(&[&records[6]]).expect("append");
-    damage(&active_path(&log, dir.path()), ((tail - 1) * BLOCK) as u64);
+    disk.damage(&log, ((tail - 1) * BLOCK) as u64);
     assert!(reopen().rotten);
 }
 
 #[test]
 fn a_torn_tail_loses_only_the_unacknowledged_batch() {
-    let dir = tempdir().expect("tempdir");
-    let mut log = open(dir.path()).log;
+    let disk = Disk::new(CAPACITY);
+    let mut log = disk.open().log;
     log.append(&["kept"]).expect("append");
     let tail = log.next_block;
     log.append(&[vec![7u8; 3 * BLOCK]]).expect("append");
-    let path = active_path(&log, dir.path());
-    damage(&path, ((tail + 2) * BLOCK) as u64);
-    let loaded = open(dir.path());
+    disk.damage(&log, ((tail + 2) * BLOCK) as u64);
+    let loaded = disk.open();
     assert!(!loaded.rotten, "a torn tail is no rot");
     assert_eq!(loaded.records, [b"kept".to_vec()]);
     let mut log = loaded.log;
     log.append(&["after"]).expect("append");
-    assert_eq!(open(dir.path()).records, [b"kept".to_vec(), b"after".to_vec()]);
+    assert_eq!(disk.open().records, [b"kept".to_vec(), b"after".to_vec()]);
 }
 
 #[test]
 fn rot_in_an_acknowledged_batch_is_detected() {
-    let dir = tempdir().expect("tempdir");
-    let mut log = open(dir.path()).log;
+    let disk = Disk::new(CAPACITY);
+    let mut log = disk.open().log;
     for n in 0..5 {
         log.append(&[format!("record {n}")]).expect("append");
     }
-    damage(&active_path(&log, dir.path()), (3 * BLOCK + FRAME_HEAD + 6) as u64);
-    assert!(open(dir.path()).rotten);
+    disk.damage(&log, (3 * BLOCK + FRAME_HEAD + 6) as u64);
+    assert!(disk.open().rotten);
 }
 
 #[test]
 fn rot_in_the_newest_header_is_detected() {
-    let dir = tempdir().expect("tempdir");
-    let mut log = open(dir.path()).log;
+    let disk = Disk::new(CAPACITY);
+    let mut log = disk.open().log;
     log.append(&["old"]).expect("append");
     log.replace(&["new"]).expect("replace");
-    damage(&active_path(&log, dir.path()), 9);
-    assert!(open(dir.path()).rotten);
+    disk.damage(&log, 9);
+    assert!(disk.open().rotten);
 }
 
 #[test]
 fn a_missing_file_is_detected() {
-    let dir = tempdir().expect("tempdir");
-    let mut log = open(dir.path()).log;
+    let disk = Disk::new(CAPACITY);
+    let mut log = disk.open().log;
     log.append(&["one"]).expect("append");
     log.replace(&["two"]).expect("replace");
-    fs::remove_file(active_path(&log, dir.path())).expect("remove");
-    assert!(open(dir.path()).rotten);
+    disk.files[log.active].write(&vec![0; CAPACITY as usize], 0).expect("write");
+    let disk = Disk { lacks_one: true, ..disk };
+    assert!(disk.open().rotten);
 }
 
 #[test]
 fn a_full_log_refuses_and_takes_a_snapshot() {
-    let dir = tempdir().expect("tempdir");
-    let mut log = open(dir.path()).log;
+    let disk = Disk::new(CAPACITY);
+    let mut log = disk.open().log;
     let mut accepted = 0;
     let full = loop {
         match log.append(&[format!("{accepted}")]) {
@@ -127,25 +150,25 @@ fn a_full_log_refuses_and_takes_a_snapshot() {
     assert_eq!(accepted, CAPACITY / BLOCK as u64 - 1);
     log.replace(&["snapshot"]).expect("replace");
     log.append(&["more"]).expect("append");
-    let loaded = open(dir.path());
+    let loaded = disk.open();
     assert!(!loaded.rotten);
     assert_eq!(loaded.records, [b"snapshot".to_vec(), b"more".to_vec()]);
 }
 
 #[test]
 fn a_snapshot_that_does_not_fit_leaves_the_log_as_it_was() {
-    let dir = tempdir().expect("tempdir");
-    let mut log = open(dir.path()).log;
+    let disk = Disk::new(CAPACITY);
+    let mut log = disk.open().log;
     log.append(&["kept"]).expect("append");
     let too_much = vec![vec![1u8; 100_000]; 4];
     assert!(matches!(log.replace(&too_much), Err(AppendError::Full)));
     log.append(&["more"]).expect("append");
-    let loaded = open(dir.path());
+    let loaded = disk.open();
     assert!(!loaded.rotten);
     assert_eq!(loaded.records, [b"kept".to_vec(), b"more".to_vec()]);
     let mut log = loaded.log;
     log.replace(&["small"]).expect("replace");
-    assert_eq!(open(dir.path()).records, [b"small".to_vec()]);
+    assert_eq!(disk.open().records, [b"small".to_vec()]);
 }
 
 #[derive(Debug, Clone)]
@@ -175,8 +198,8 @@ proptest! {
     /// Power cuts inside an append lose whole batches from the end of that append, nothing else.
     #[test]
     fn the_log_equals_its_model_after_cuts(steps in prop::collection::vec(step(), 1..25)) {
-        let dir = tempdir().expect("tempdir");
-        let mut log = open(dir.path()).log;
+        let disk = Disk::new(CAPACITY);
+        let mut log = disk.open().log;
         let mut model: Vec<Vec<u8>> = Vec::new();
         for step in steps {
             match step {
@@ -194,12 +217,11 @@ proptest! {
                 }
                 Step::Reopen => {}
                 Step::CutAppend(batch, cut) => {
-                    let (first, path) = (log.next_block, active_path(&log, dir.path()));
+                    let (first, file) = (log.next_block, &disk.files[log.active]);
                     if log.append(&batch).is_ok() {
-                        let file = OpenOptions::new().write(true).open(&path).expect("open");
                         let blocks = log.next_block - first;
                         let kept = cut % blocks;
-                        file.write_all_at(
+                        file.write(
                             &vec![0; (blocks - kept) * BLOCK],
                             ((first + kept) * BLOCK) as u64,
                         ).expect("write");
@@ -209,7 +231,7 @@ proptest! {
                     }
                 }
             }
-            let loaded = open(dir.path());
+            let loaded = disk.open();
             prop_assert!(!loaded.rotten);
             prop_assert_eq!(&loaded.records, &model);
             log = loaded.log;

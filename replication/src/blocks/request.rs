@@ -1,7 +1,5 @@
 //! What an initiator asks of the disks of a module, and the limits of it.
 
-use havre_core::replication::intent::{MarkId, MarkSet};
-
 use super::BlockBuffer;
 
 /// Sectors of the virtual disks. With smaller ones, an unbuffered image on a 4Kn disk would have to
@@ -15,10 +13,6 @@ pub const ZERO_BYTES_MAX: u32 = 8 << 20;
 pub const REQUESTS_MAX: usize = 32;
 /// Disks of one module.
 pub const DISKS_MAX: usize = 16;
-/// What one mark covers.
-pub(super) const REGION_BYTES: u64 = 4 << 20;
-/// Bits of a mark that number the region; the disk is above them.
-const REGION_BITS: u32 = 32;
 
 /// Whole blocks of one disk, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -40,7 +34,7 @@ pub enum BlockOperation {
     Flush,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct BlockRequest {
     /// Below [`REQUESTS_MAX`], and free again when the request is completed.
     pub tag: u32,
@@ -69,23 +63,4 @@ impl DiskExtent {
     pub(super) const fn overlaps(self, other: Self) -> bool {
         self.disk == other.disk && self.offset < other.end() && other.offset < self.end()
     }
-
-    /// The mark of its first byte.
-    pub(super) const fn mark(self) -> MarkId {
-        mark_of(self.disk, self.offset / REGION_BYTES)
-    }
-
-    pub(super) fn marks(self) -> MarkSet {
-        let count = self.end().div_ceil(REGION_BYTES) - self.offset / REGION_BYTES;
-        MarkSet::of(&[0, 1, 2].map(|next| MarkId(self.mark().0 + next))[..count as usize])
-    }
-}
-
-pub(super) const fn mark_of(disk: u8, region: u64) -> MarkId {
-    MarkId((disk as u64) << REGION_BITS | region)
-}
-
-/// The disk and the region of a mark.
-pub(super) const fn place_of(mark: MarkId) -> (u8, u64) {
-    ((mark.0 >> REGION_BITS) as u8, mark.0 & ((1 << REGION_BITS) - 1))
 }

@@ -6,16 +6,8 @@
 
 use havre_core::replication::{intent::MarkId, stream::ItemKey};
 
-use super::{
-    BLOCK_BYTES, DiskExtent, TRANSFER_BYTES_MAX, ZERO_BYTES_MAX, image::DiskShape,
-    request::REGION_BYTES,
-};
+use super::{BlockGeometry, DiskExtent, DiskShape, ZERO_BYTES_MAX};
 
-/// A region is compared in 64 pieces, so that a set of them is one number.
-pub(super) const PIECE_BYTES: usize = (REGION_BYTES / u64::BITS as u64) as usize;
-/// The beginning of a piece's BLAKE3; zeros for a piece of zeros.
-pub(super) const DIGEST_BYTES: usize = 16;
-pub(super) const DIGESTS_BYTES: usize = DIGEST_BYTES * u64::BITS as usize;
 pub(super) const HEAD_BYTES: usize = 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,15 +37,18 @@ impl BlockStep {
     }
 
     /// Bytes that follow the head.
-    pub(super) const fn data_bytes(self, extent: DiskExtent) -> usize {
+    pub(super) const fn data_bytes(self, extent: DiskExtent, geometry: BlockGeometry) -> usize {
         match self {
             Self::Write => extent.len as usize,
             Self::Zero | Self::Survey(_) => 0,
-            Self::Compare(_) => DIGESTS_BYTES,
+            Self::Compare(_) => geometry.digests_bytes(),
         }
     }
 
-    pub(super) fn decode(payload: &[u8]) -> Option<(Self, DiskExtent, &[u8])> {
+    pub(super) fn decode(
+        payload: &[u8],
+        geometry: BlockGeometry,
+    ) -> Option<(Self, DiskExtent, &[u8])> {
         let (&[kind, disk], rest) = payload.split_first_chunk()?;
         let (len, rest) = rest.split_first_chunk()?;
         let (offset, rest) = rest.split_first_chunk()?;
@@ -62,15 +57,15 @@ impl BlockStep {
         let [size, origin] = [*size, *origin].map(u64::from_le_bytes);
         let (offset, len) = (u64::from_le_bytes(*offset), u32::from_le_bytes(*len));
         let (step, len_max) = match kind {
-            b'w' => (Self::Write, TRANSFER_BYTES_MAX as u32),
+            b'w' => (Self::Write, geometry.transfer_bytes as u32),
             b'z' => (Self::Zero, ZERO_BYTES_MAX),
-            b'?' => (Self::Compare(DiskShape { size, origin }), REGION_BYTES as u32),
-            b's' => (Self::Survey(DiskShape { size, origin }), REGION_BYTES as u32),
+            b'?' => (Self::Compare(DiskShape { size, origin }), geometry.region_bytes as u32),
+            b's' => (Self::Survey(DiskShape { size, origin }), geometry.region_bytes as u32),
             _ => return None,
         };
         let extent = DiskExtent { disk, offset, len };
-        let is_aligned = (offset | u64::from(len)).is_multiple_of(BLOCK_BYTES as u64);
-        let fits = (1..=len_max).contains(&len) && data.len() == step.data_bytes(extent);
+        let is_aligned = (offset | u64::from(len)).is_multiple_of(geometry.block_bytes as u64);
+        let fits = (1..=len_max).contains(&len) && data.len() == step.data_bytes(extent, geometry);
         (is_aligned && fits).then_some((step, extent, data))
     }
 }
@@ -89,18 +84,14 @@ pub(super) fn numbers_in(bytes: &[u8]) -> Option<Vec<u64>> {
     bytes.chunks(size_of::<u64>()).map(number_in).collect()
 }
 
-/// The pieces of `region` that `extent` touches.
-pub(super) fn pieces_of(region: DiskExtent, extent: DiskExtent) -> u64 {
-    let first = extent.offset.saturating_sub(region.offset) / PIECE_BYTES as u64;
-    let end = (extent.end().min(region.end()) - region.offset).div_ceil(PIECE_BYTES as u64);
-    (first..end).fold(0, |set, piece| set | 1 << piece)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::blocks::{BLOCK_BYTES, TRANSFER_BYTES_MAX};
+
+    const SERVER: BlockGeometry = BlockGeometry::SERVER;
 
     #[test]
     fn a_step_keeps_its_bytes() {
@@ -111,10 +102,10 @@ mod tests {
         let survey = BlockStep::Survey(DiskShape { size: 1 << 40, origin: 7 });
         assert_eq!(survey.encode(extent)[..], [b"s", &head[1..]].concat());
         for step in [BlockStep::Write, BlockStep::Zero, compare, survey] {
-            let data = vec![7; step.data_bytes(extent)];
+            let data = vec![7; step.data_bytes(extent, SERVER)];
             let payload = [&step.encode(extent)[..], &data].concat();
-            assert_eq!(BlockStep::decode(&payload), Some((step, extent, &data[..])));
-            assert_eq!(BlockStep::decode(&payload[..payload.len() - 1]), None);
+            assert_eq!(BlockStep::decode(&payload, SERVER), Some((step, extent, &data[..])));
+            assert_eq!(BlockStep::decode(&payload[..payload.len() - 1], SERVER), None);
         }
     }
 
@@ -125,7 +116,7 @@ mod tests {
             let mut payload = vec![0; HEAD_BYTES + extent.len as usize];
             payload[..HEAD_BYTES].copy_from_slice(&BlockStep::Write.encode(extent));
             payload[at] = byte;
-            if let Some((_, extent, data)) = BlockStep::decode(&payload) {
+            if let Some((_, extent, data)) = BlockStep::decode(&payload, SERVER) {
                 prop_assert!(extent.len > 0 && data.len() <= TRANSFER_BYTES_MAX);
             }
         }

@@ -4,24 +4,25 @@
 //! known, and later passes send only those. A full resync leaves out the regions that are holes in
 //! both copies: both nodes survey their images for the next regions with data.
 
-use std::{collections::BTreeMap, io};
+use std::collections::BTreeMap;
 
 use havre_core::{
+    ids::Seq,
     replication::{
         intent::MarkId,
-        source::{ENUMERATE_MAX, ResyncInput, SourceAction, SourceInput},
+        source::{ENUMERATE_MAX, ResyncInput, SourceInput},
         stream::{STREAM_PROTOCOL_HOLES, StreamElement},
     },
     status::ResyncProgress,
 };
 
-use super::{BlockSource, SourceJob};
-use crate::block::{
-    BlockBuffer, DiskExtent, DiskImage, TRANSFER_BYTES_MAX,
-    buffer::is_zero,
-    frame::{BlockStep, PIECE_BYTES, numbers_in, pieces_of},
-    request::{REGION_BYTES, mark_of},
-    work::{DiskWork, failure_in_words, surveyed},
+use super::{BlockSource, BlockSourceHost};
+use crate::{
+    blocks::{
+        BlockBuffer, BlockDisks as _, BlockGeometry, DiskExtent, DiskFailure, DiskJob, DiskWork,
+        buffer::is_zero, frame::BlockStep, mark_of, work::JobPurpose,
+    },
+    driver::SourceDriver as _,
 };
 
 /// Fewer than there are threads for the disk, so that the application has some too.
@@ -35,7 +36,7 @@ enum CopyStage {
     Sending { pieces: u64 },
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct CopiedRegion {
     region: DiskExtent,
     stage: CopyStage,
@@ -43,8 +44,9 @@ struct CopiedRegion {
     bytes_copied: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct RegionCopies {
+    geometry: BlockGeometry,
     copies: Vec<CopiedRegion>,
     /// For each region whose copy has begun: the pieces that were written since.
     written: BTreeMap<MarkId, u64>,
@@ -59,12 +61,15 @@ pub(super) struct RegionCopies {
     surveyed: Option<Vec<u64>>,
     /// Regions that the listing has left out.
     holes: u64,
+    /// The step that the machine is being told of, with its data.
+    step: Option<(BlockStep, DiskExtent, BlockBuffer)>,
 }
 
 impl RegionCopies {
-    pub(super) fn new() -> Self {
-        let buffers = (0..READS_MAX).map(|_| BlockBuffer::new(TRANSFER_BYTES_MAX)).collect();
+    pub(super) fn new(geometry: BlockGeometry) -> Self {
+        let buffers = (0..READS_MAX).map(|_| BlockBuffer::new(geometry.buffer_bytes())).collect();
         Self {
+            geometry,
             copies: Vec::new(),
             written: BTreeMap::new(),
             buffers,
@@ -73,6 +78,7 @@ impl RegionCopies {
             survey_due: None,
             surveyed: None,
             holes: 0,
+            step: None,
         }
     }
 
@@ -85,42 +91,45 @@ impl RegionCopies {
     }
 
     pub(super) fn begin(&mut self, region: DiskExtent) {
-        let written = self.written.insert(region.mark(), 0);
+        let written = self.written.insert(self.geometry.mark_at(region), 0);
         let stage = written.map_or(CopyStage::Due, |pieces| CopyStage::Sending { pieces });
         self.copies.push(CopiedRegion { region, stage, reads: 0, bytes_copied: 0 });
     }
 
     pub(super) fn note_change(&mut self, region: DiskExtent, extent: DiskExtent) {
-        self.written.entry(region.mark()).and_modify(|set| *set |= pieces_of(region, extent));
+        let written = self.written.entry(self.geometry.mark_at(region));
+        written.and_modify(|set| *set |= self.geometry.pieces(region, extent));
     }
 
     pub(super) fn answered(&mut self, item: MarkId, differing: u64) {
+        let geometry = self.geometry;
         if let Some(copy) = self.find(item).filter(|copy| copy.stage == CopyStage::Comparing) {
-            let pieces = differing & pieces_of(copy.region, copy.region);
+            let pieces = differing & geometry.pieces(copy.region, copy.region);
             copy.stage = CopyStage::Sending { pieces };
         }
     }
 
     fn find(&mut self, item: MarkId) -> Option<&mut CopiedRegion> {
-        self.copies.iter_mut().find(|copy| copy.region.mark() == item)
+        self.copies.iter_mut().find(|copy| self.geometry.mark_at(copy.region) == item)
     }
 }
 
 impl CopiedRegion {
-    fn next_read(&mut self) -> Option<DiskWork> {
+    fn next_read(&mut self, geometry: BlockGeometry) -> Option<DiskWork> {
+        let BlockGeometry { piece_bytes, transfer_bytes, .. } = geometry;
         let work = match &mut self.stage {
             CopyStage::Comparing | CopyStage::Sending { pieces: 0 } => return None,
             CopyStage::Due => {
                 self.stage = CopyStage::Comparing;
-                DiskWork::Digest(self.region)
+                DiskWork::Digest { region: self.region, shape: None }
             }
             CopyStage::Sending { pieces } => {
                 let first = pieces.trailing_zeros();
-                let run = (*pieces >> first).trailing_ones() as usize * PIECE_BYTES;
-                let offset = self.region.offset + u64::from(first) * PIECE_BYTES as u64;
-                let len = run.min(TRANSFER_BYTES_MAX).min((self.region.end() - offset) as usize);
+                let run = (*pieces >> first).trailing_ones() as usize * piece_bytes;
+                let offset = self.region.offset + u64::from(first) * piece_bytes as u64;
+                let len = run.min(transfer_bytes).min((self.region.end() - offset) as usize);
                 let extent = DiskExtent { offset, len: len as u32, ..self.region };
-                *pieces &= !pieces_of(self.region, extent);
+                *pieces &= !geometry.pieces(self.region, extent);
                 DiskWork::Read(extent)
             }
         };
@@ -133,81 +142,84 @@ impl CopiedRegion {
     }
 }
 
-impl BlockSource {
+impl<H: BlockSourceHost> BlockSource<H> {
     /// Reports the copies that have ended, and reads on as far as the stream has room.
-    pub(super) fn go_on_copying(&mut self) {
+    pub fn go_on_copying(&mut self) {
         while let Some(index) = self.copies.copies.iter().position(CopiedRegion::is_done) {
             let CopiedRegion { region, bytes_copied, .. } = self.copies.copies.remove(index);
-            let (item, bytes_compared) = (region.mark(), region.len.into());
+            let (item, bytes_compared) = (self.copies.geometry.mark_at(region), region.len.into());
             self.input(SourceInput::Resync(ResyncInput::Done {
                 item,
                 bytes_compared,
                 bytes_copied,
             }));
         }
-        let RegionCopies { copies, buffers, round, survey_due, .. } = &mut self.copies;
-        while self.machine.has_room()
+        let RegionCopies { geometry, copies, buffers, round, survey_due, .. } = &mut self.copies;
+        while self.state.machine.has_room(self.now)
             && !buffers.is_empty()
-            && let Some(work) =
-                survey_due.take().or_else(|| copies.iter_mut().find_map(CopiedRegion::next_read))
+            && let Some(work) = survey_due
+                .take()
+                .or_else(|| copies.iter_mut().find_map(|copy| copy.next_read(*geometry)))
         {
             let buffer = buffers.pop().expect("there is one");
-            self.queue.push(Some(SourceJob::Copy { round: *round }), work, buffer);
+            self.jobs.push(JobPurpose::Copy { round: *round }, work, buffer);
         }
     }
 
     pub(super) fn copy_was_read(
         &mut self,
         round: u64,
-        work: &DiskWork,
-        buffer: BlockBuffer,
-        result: io::Result<()>,
+        job: DiskJob,
+        read: Result<(), DiskFailure>,
     ) {
-        let (DiskWork::Read(extent)
-        | DiskWork::Digest(extent)
-        | DiskWork::Survey { region: extent, .. }) = *work
-        else {
-            unreachable!("a copy only reads");
-        };
-        let image = self.queue.disks().image(extent.disk);
-        let step = match work {
-            DiskWork::Digest(_) => BlockStep::Compare(image.shape()),
-            DiskWork::Survey { .. } => BlockStep::Survey(image.shape()),
-            _ if is_zero(&buffer[..extent.len as usize]) => BlockStep::Zero,
-            _ => BlockStep::Write,
-        };
-        match result.map_err(|error| failure_in_words(image, &error)) {
-            _ if round != self.copies.round => {}
-            Ok(()) if matches!(step, BlockStep::Survey(_)) => {
-                self.copies.surveyed = numbers_in(surveyed(&buffer));
-                self.ship_step(MarkId::EVERYTHING, step, extent, &[]);
-            }
-            Ok(()) => {
-                let copy = self.copies.find(extent.mark()).expect("a copy outlives its reads");
-                copy.reads -= 1;
-                copy.bytes_copied += if step == BlockStep::Write { extent.len.into() } else { 0 };
-                self.ship_step(extent.mark(), step, extent, &buffer[..step.data_bytes(extent)]);
-            }
-            Err(error) => self.input(SourceInput::Resync(ResyncInput::Failed { error })),
+        let DiskJob { work, buffer, found, .. } = job;
+        if round != self.copies.round {
+            return self.copies.buffers.push(buffer);
         }
-        self.copies.buffers.push(buffer);
+        if let Err(DiskFailure { text: error, .. }) = read {
+            self.copies.buffers.push(buffer);
+            return self.input(SourceInput::Resync(ResyncInput::Failed { error }));
+        }
+        let shape = |extent: DiskExtent| self.host.disks().shape(extent.disk).unwrap_or_default();
+        let (step, extent) = match work {
+            DiskWork::Digest { region, .. } => (BlockStep::Compare(shape(region)), region),
+            DiskWork::Survey { region, .. } => (BlockStep::Survey(shape(region)), region),
+            DiskWork::Read(it) if is_zero(&buffer[..it.len as usize]) => (BlockStep::Zero, it),
+            DiskWork::Read(extent) => (BlockStep::Write, extent),
+            _ => unreachable!("a copy only reads"),
+        };
+        let geometry = self.copies.geometry;
+        let item = if let BlockStep::Survey(_) = step {
+            self.copies.surveyed = Some(found);
+            MarkId::EVERYTHING
+        } else {
+            let item = geometry.mark_at(extent);
+            let copy = self.copies.find(item).expect("a copy outlives its reads");
+            copy.reads -= 1;
+            copy.bytes_copied += if step == BlockStep::Write { extent.len.into() } else { 0 };
+            item
+        };
+        let bytes = step.data_bytes(extent, geometry) as u32;
+        self.copies.step = Some((step, extent, buffer));
+        self.input(SourceInput::Resync(ResyncInput::Step { item, bytes }));
+        self.copies.buffers.extend(self.copies.step.take().map(|(.., buffer)| buffer));
     }
 
-    fn ship_step(&mut self, item: MarkId, step: BlockStep, extent: DiskExtent, data: &[u8]) {
-        self.tell(SourceInput::Resync(ResyncInput::Step { item, bytes: data.len() as u32 }));
-        if let Some(SourceAction::ShipItem { seq, .. }) = self.out.as_slice().first() {
-            let element = StreamElement::Item { item: Default::default(), body: Vec::new() };
-            self.kept.push(*seq, element, [&step.encode(extent), data]);
-        }
-        self.run();
+    pub(super) fn ship_step(&mut self, seq: Seq) {
+        let (step, extent, buffer) = self.copies.step.as_ref().expect("it is being told");
+        let data = &buffer[..step.data_bytes(*extent, self.copies.geometry)];
+        let element = StreamElement::Item { item: Default::default(), body: Vec::new() };
+        self.host.ship(seq, element, [&step.encode(*extent), data]);
     }
 
     /// Adds what the machine does not know of: the holes that a full resync has skipped, and what
     /// it has not listed yet.
     pub(super) fn whole_progress(&self, counted: ResyncProgress) -> ResyncProgress {
-        let ((disk, region), holes) = (self.copies.listed, self.copies.holes * REGION_BYTES);
-        let sizes = self.queue.disks().images().iter().skip(disk.into()).map(DiskImage::size);
-        let bytes_total = counted.bytes_total + holes + sizes.sum::<u64>() - region * REGION_BYTES;
+        let ((disk, region), bytes) = (self.copies.listed, self.copies.geometry.region_bytes);
+        let shapes = (disk..u8::MAX).map_while(|disk| self.host.disks().shape(disk));
+        let unlisted = shapes.map(|shape| shape.size).sum::<u64>() - region * bytes;
+        let holes = self.copies.holes * bytes;
+        let bytes_total = counted.bytes_total + holes + unlisted;
         ResyncProgress { bytes_total, bytes_done: counted.bytes_done + holes, ..counted }
     }
 
@@ -215,9 +227,10 @@ impl BlockSource {
         if restart {
             self.copies.listed = (0, 0);
         }
-        let ((disk, first), disks) = (self.copies.listed, self.queue.disks());
-        if self.machine.protocol() < STREAM_PROTOCOL_HOLES {
-            return self.list((first..disks.regions(disk)).take(ENUMERATE_MAX).collect());
+        let ((disk, first), disks) = (self.copies.listed, self.host.disks());
+        if self.machine().protocol() < STREAM_PROTOCOL_HOLES {
+            let regions = (first..disks.regions(disk)).take(ENUMERATE_MAX).collect();
+            return self.list(regions);
         }
         let region = disks.extent_of(mark_of(disk, first));
         self.copies.survey_due = Some(DiskWork::Survey { region, shape: None });
@@ -233,21 +246,18 @@ impl BlockSource {
         // Beyond this number, one of the two lists may be incomplete.
         regions.truncate(ENUMERATE_MAX);
         let (disk, first) = self.copies.listed;
-        let asked = first..self.queue.disks().regions(disk);
-        regions.iter().all(|region| asked.contains(region)).then(|| {
-            self.list(regions);
-            self.run();
-        })
+        let asked = first..self.host.disks().regions(disk);
+        regions.iter().all(|region| asked.contains(region)).then(|| self.list(regions))
     }
 
     /// Gives the machine the next regions to compare. Fewer than it takes are the last of the disk.
     fn list(&mut self, regions: Vec<u64>) {
-        let ((disk, first), disks) = (self.copies.listed, self.queue.disks());
+        let ((disk, first), disks) = (self.copies.listed, self.host.disks());
         let end = regions.get(ENUMERATE_MAX - 1).map_or(disks.regions(disk), |last| last + 1);
         self.copies.holes += end - first - regions.len() as u64;
         self.copies.listed = if end == disks.regions(disk) { (disk + 1, 0) } else { (disk, end) };
         let items = regions.into_iter().map(|region| mark_of(disk, region)).collect();
-        let last = usize::from(self.copies.listed.0) >= disks.images().len();
+        let last = disks.shape(self.copies.listed.0).is_none();
         self.tell(SourceInput::Resync(ResyncInput::Items { items, last }));
     }
 }

@@ -7,7 +7,8 @@ use std::{
 
 use super::BLOCK_BYTES;
 
-/// Bytes that begin at a multiple of [`BLOCK_BYTES`]. The default is empty, and allocates nothing.
+/// Bytes that begin at a multiple of [`BLOCK_BYTES`], if there are that many. The default is empty,
+/// and allocates nothing.
 #[derive(Default)]
 pub struct BlockBuffer {
     memory: Box<[u8]>,
@@ -18,9 +19,18 @@ impl BlockBuffer {
     /// Filled with ones: the system would hand out zeroed pages only at their first use, when
     /// memory may be short.
     pub fn new(len: usize) -> Self {
-        let memory = vec![u8::MAX; len + BLOCK_BYTES].into_boxed_slice();
-        let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+        let alignment = if len < BLOCK_BYTES { 1 } else { BLOCK_BYTES };
+        let memory = vec![u8::MAX; len + alignment - 1].into_boxed_slice();
+        let start = memory.as_ptr().addr().wrapping_neg() % alignment;
         Self { memory, aligned: start..start + len }
+    }
+}
+
+impl Clone for BlockBuffer {
+    fn clone(&self) -> Self {
+        let mut clone = Self::new(self.len());
+        clone.copy_from_slice(self);
+        clone
     }
 }
 

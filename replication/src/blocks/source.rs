@@ -1,0 +1,221 @@
+//! A block volume in the role of source.
+
+mod copying;
+mod requests;
+
+use havre_core::{
+    ids::{OpId, Seq},
+    machine::{Machine as _, earliest},
+    mutant::{self, Mutant},
+    replication::{
+        intent::{BatchId, MarkId},
+        source::{ReplicationSource, RequestTicket, RequestVerdict, SourceInput, SourceOrder},
+        stream::{ItemKey, StreamElement},
+    },
+    status::ResyncProgress,
+    time::Instant,
+};
+
+use self::{copying::RegionCopies, requests::TakenRequest};
+use super::{
+    BlockDisks, BlockFault, BlockOperation, BlockRequest, DiskExtent, DiskFailure, DiskJob,
+    DiskWork, JobQueue, REQUESTS_MAX,
+    frame::{key_of, number_in, numbers_in},
+    mark_of, place_of,
+    work::JobPurpose,
+};
+use crate::driver::{SourceDriver, SourceDriverState, SourceLink};
+
+const MALFORMED: &str = "the other node speaks of regions that no disk has";
+
+/// What a server or the simulator supplies besides disks and link.
+pub trait BlockSourceHost: SourceLink {
+    fn disks(&self) -> &impl BlockDisks;
+    /// Sends and keeps an element, with these parts as its payload.
+    fn ship(&mut self, seq: Seq, element: StreamElement, payload: [&[u8]; 2]);
+    /// Answers the initiator.
+    fn complete(&mut self, request: BlockRequest, result: Result<(), BlockFault>);
+    /// Takes the target's answer to a question of a verification.
+    fn verified(&mut self, _: Instant, _body: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+    /// The question about a block that is [held](BlockSource::hold) now.
+    fn describe_held(&mut self, _number: u64) -> Option<Vec<u8>> {
+        None
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct BlockSource<H> {
+    pub host: H,
+    pub jobs: JobQueue,
+    /// The host keeps it current.
+    pub now: Instant,
+    state: SourceDriverState,
+    /// By their tags.
+    taken: [Option<TakenRequest>; REQUESTS_MAX],
+    copies: RegionCopies,
+    complain_at: Instant,
+    /// Reads fail too then: the other node may have newer data.
+    is_fenced: bool,
+}
+
+impl<H: BlockSourceHost> BlockSource<H> {
+    pub fn new(machine: ReplicationSource, host: H, jobs: JobQueue, now: Instant) -> Self {
+        Self {
+            copies: RegionCopies::new(host.disks().geometry()),
+            host,
+            jobs,
+            now,
+            state: SourceDriverState::new(machine),
+            taken: Default::default(),
+            complain_at: Instant::ZERO,
+            is_fenced: false,
+        }
+    }
+
+    pub const fn machine(&self) -> &ReplicationSource {
+        &self.state.machine
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        earliest(self.state.machine.deadline(), Some(self.jobs.deadline()))
+    }
+
+    /// Has the host describe a block at a moment at which no write of it is under way.
+    pub fn hold(&mut self, number: u64, block: DiskExtent) {
+        self.jobs.order(JobPurpose::Verify { number }, DiskWork::Hold(block));
+    }
+
+    pub fn job_ended(&mut self, job: DiskJob, result: Result<(), DiskFailure>) {
+        self.jobs.ended(&job.work);
+        let ok = result.is_ok();
+        match job.purpose {
+            JobPurpose::Apply(ticket) => self.applied(ticket, job.buffer, result),
+            JobPurpose::Flush(ticket) => self.input(SourceInput::Flushed { ticket, ok }),
+            JobPurpose::Marks(batch) => {
+                let result = result.map_err(|failure| failure.text);
+                self.input(SourceInput::MarksPersisted { batch, result });
+            }
+            JobPurpose::Sync => self.input(SourceInput::Synced { ok }),
+            JobPurpose::Copy { round } => self.copy_was_read(round, job, result),
+            // No write of that block begins before the host asks for the next job.
+            JobPurpose::Verify { number } => {
+                if let Some(body) = self.host.describe_held(number) {
+                    self.input(SourceInput::Verify(body));
+                }
+            }
+            // It goes on serving: a removed image that is still open may be the only copy.
+            JobPurpose::Upkeep | JobPurpose::Element(_) => {
+                if let Err(DiskFailure { text, .. }) = result {
+                    self.warn(format!("{text}: swap when the other node is SECOND Ready"));
+                }
+            }
+        }
+    }
+}
+
+impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
+    fn state(&mut self) -> &mut SourceDriverState {
+        &mut self.state
+    }
+
+    fn link(&mut self) -> &mut impl SourceLink {
+        &mut self.host
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn command(&mut self, op: OpId, order: SourceOrder) {
+        self.is_fenced &= !matches!(order, SourceOrder::Serve { .. });
+        self.is_fenced |= order == SourceOrder::Fence && !mutant::active(Mutant::FenceIgnored);
+        self.obey(op, order);
+    }
+
+    fn key_of(&self, mark: MarkId) -> Option<ItemKey> {
+        Some(key_of(mark))
+    }
+
+    /// A region beyond the end stands for the last one: comparing that shows the other size.
+    fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String> {
+        let nearest = |item: &ItemKey| {
+            let (disk, region) = place_of(MarkId(number_in(&item.0)?));
+            Some(mark_of(disk, region.min(self.host.disks().regions(disk).checked_sub(1)?)))
+        };
+        Ok(items.iter().map(nearest).collect::<Option<_>>().ok_or(MALFORMED)?)
+    }
+
+    fn persist_marks(&mut self, batch: BatchId, marks: Vec<MarkId>) {
+        self.jobs.order(JobPurpose::Marks(batch), DiskWork::Mark(marks));
+    }
+
+    fn clear_marks(&mut self, marks: Vec<MarkId>) {
+        self.jobs.order(JobPurpose::Upkeep, DiskWork::Unmark(marks));
+    }
+
+    fn apply(&mut self, ticket: RequestTicket) {
+        let request = self.request(ticket);
+        let work = match request.operation {
+            BlockOperation::Read => DiskWork::Read(request.extent),
+            BlockOperation::Zero => DiskWork::Zero(request.extent),
+            _ => DiskWork::Write(request.extent),
+        };
+        let buffer = std::mem::take(&mut request.buffer);
+        self.jobs.push(JobPurpose::Apply(ticket), work, buffer);
+    }
+
+    fn flush(&mut self, ticket: RequestTicket) {
+        let disk = self.request(ticket).extent.disk;
+        self.jobs.order(JobPurpose::Flush(ticket), DiskWork::Flush { disk });
+    }
+
+    fn ship(&mut self, ticket: RequestTicket, seq: Seq, sync: bool) {
+        self.ship_request(ticket, seq, sync);
+    }
+
+    fn complete(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
+        self.complete_request(ticket, verdict);
+    }
+
+    fn sync_all(&mut self) {
+        self.jobs.order(JobPurpose::Sync, DiskWork::FlushAll);
+    }
+
+    fn enumerate(&mut self, restart: bool) {
+        self.list_regions(restart);
+    }
+
+    fn copy_item(&mut self, item: MarkId) {
+        self.copies.begin(self.host.disks().extent_of(item));
+    }
+
+    fn ship_item(&mut self, seq: Seq) {
+        self.ship_step(seq);
+    }
+
+    fn step_answered(&mut self, item: &ItemKey, body: &[u8]) -> Result<(), String> {
+        let understood = match number_in(&item.0).map(MarkId) {
+            Some(MarkId::EVERYTHING) => numbers_in(body).and_then(|it| self.survey_answered(it)),
+            item => item.zip(number_in(body)).map(|(item, set)| self.copies.answered(item, set)),
+        };
+        Ok(understood.ok_or(MALFORMED)?)
+    }
+
+    fn progress(&self, counted: ResyncProgress) -> ResyncProgress {
+        self.whole_progress(counted)
+    }
+
+    fn discard(&mut self) {
+        self.copies.forget();
+    }
+
+    fn caught_up(&mut self) {
+        self.copies.forget();
+    }
+
+    fn verified(&mut self, body: &[u8]) -> Result<(), String> {
+        self.host.verified(self.now, body)
+    }
+}

@@ -1,0 +1,236 @@
+//! A block volume in the role of target.
+//!
+//! An element is taken off the stream, and acknowledged, only when there is a buffer for it.
+
+use std::collections::VecDeque;
+
+use havre_core::{
+    effect::VolumeNews,
+    ids::Seq,
+    machine::{Machine as _, earliest},
+    replication::{
+        intent::MarkId,
+        stream::{ItemKey, StreamElement, ToSource, ToTarget},
+        target::{ReplicationTarget, TargetInput},
+    },
+    time::Instant,
+};
+
+use super::{
+    BlockBuffer, BlockDisks, DiskExtent, DiskFailure, DiskJob, DiskWork, JobQueue, REQUESTS_MAX,
+    frame::{BlockStep, key_of, number_in},
+    geometry::DIGEST_BYTES,
+    place_of,
+    work::JobPurpose,
+};
+use crate::driver::{TargetDriver, TargetDriverState, TargetLink};
+
+/// Elements that may have ended behind one that has not.
+const UNREPORTED_MAX: usize = 1024;
+
+/// What a server or the simulator supplies besides disks and link.
+pub trait BlockTargetHost: TargetLink {
+    fn disks(&self) -> &impl BlockDisks;
+    /// From now on the dirty regions in the images are the source's, and not this node's own.
+    fn marks_handed_over(&mut self) {}
+    fn caught_up(&mut self);
+    /// Takes a question of a verification. `Some`: it is answered by
+    /// [`answer_held`](Self::answer_held), when no write of that block is under way.
+    fn verify(&mut self, _: Seq, _body: &[u8]) -> Result<Option<DiskExtent>, String> {
+        Ok(None)
+    }
+    fn answer_held(&mut self, _: Seq) {}
+}
+
+#[derive(Debug, Clone)]
+pub struct BlockTarget<H> {
+    pub host: H,
+    pub jobs: JobQueue,
+    /// The host keeps it current.
+    pub now: Instant,
+    state: TargetDriverState,
+    buffers: Vec<BlockBuffer>,
+    /// Elements in their order, each with its result once it has one.
+    unreported: VecDeque<(Seq, Option<Result<(), String>>)>,
+}
+
+impl<H: BlockTargetHost> BlockTarget<H> {
+    pub fn new(machine: ReplicationTarget, host: H, jobs: JobQueue, now: Instant) -> Self {
+        let bytes = host.disks().geometry().buffer_bytes();
+        Self {
+            host,
+            jobs,
+            now,
+            state: TargetDriverState::new(machine),
+            buffers: (0..REQUESTS_MAX).map(|_| BlockBuffer::new(bytes)).collect(),
+            unreported: VecDeque::with_capacity(UNREPORTED_MAX),
+        }
+    }
+
+    pub const fn machine(&self) -> &ReplicationTarget {
+        &self.state.machine
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        earliest(self.state.machine.deadline(), Some(self.jobs.deadline()))
+    }
+
+    /// Whether it can [take](Self::take) another message.
+    pub fn has_room(&self) -> bool {
+        !self.buffers.is_empty() && self.unreported.len() < UNREPORTED_MAX
+    }
+
+    /// Takes a message of the source. After an error, the host drops the connection.
+    pub fn take(&mut self, message: ToTarget, payload: &[u8]) -> Result<(), String> {
+        let ToTarget::Element { seq, element } = message else {
+            self.input(TargetInput::Message(message));
+            return Ok(());
+        };
+        let work = match element {
+            StreamElement::Change { .. } | StreamElement::Item { .. } => {
+                let work = self.unpack(payload);
+                Some(work.ok_or("the primary sends something else than blocks of these disks")?)
+            }
+            _ => None,
+        };
+        if !self.accepts(seq, &element) {
+            return Ok(());
+        }
+        self.unreported.push_back((seq, work.is_none().then_some(Ok(()))));
+        if let Some(work) = work {
+            let buffer = self.buffers.pop().expect("there is room");
+            self.jobs.push(JobPurpose::Element(seq), work, buffer);
+        } else if let StreamElement::Verify(body) = element
+            && let Some(block) = self.host.verify(seq, &body)?
+        {
+            *self.result_of(seq) = None;
+            self.jobs.order(JobPurpose::Element(seq), DiskWork::Hold(block));
+        }
+        Ok(())
+    }
+
+    /// Copies an element's data into the last buffer. The source's digests go behind the place for
+    /// this copy's.
+    fn unpack(&mut self, payload: &[u8]) -> Option<DiskWork> {
+        let geometry = self.host.disks().geometry();
+        let (step, region, data) = BlockStep::decode(payload, geometry)?;
+        self.host.disks().shape(region.disk)?;
+        let (at, work) = match step {
+            BlockStep::Write => (0, DiskWork::Write(region)),
+            BlockStep::Zero => (0, DiskWork::Zero(region)),
+            BlockStep::Compare(shape) => {
+                (geometry.digests_bytes(), DiskWork::Digest { region, shape: Some(shape) })
+            }
+            BlockStep::Survey(shape) => (0, DiskWork::Survey { region, shape: Some(shape) }),
+        };
+        self.buffers.last_mut().expect("there is room")[at..at + data.len()].copy_from_slice(data);
+        Some(work)
+    }
+
+    fn result_of(&mut self, seq: Seq) -> &mut Option<Result<(), String>> {
+        let index = self.unreported.partition_point(|(other, _)| *other < seq);
+        &mut self.unreported[index].1
+    }
+
+    pub fn job_ended(&mut self, job: DiskJob, result: Result<(), DiskFailure>) {
+        self.jobs.ended(&job.work);
+        match (job.purpose, result.map_err(|failure| failure.text)) {
+            // No write of that block begins before the host asks for the next job.
+            (JobPurpose::Element(seq), result) if matches!(job.work, DiskWork::Hold(_)) => {
+                self.host.answer_held(seq);
+                *self.result_of(seq) = Some(result);
+            }
+            (JobPurpose::Element(seq), result) => {
+                if let Some(answer) = self.answer_to(&job).filter(|_| result.is_ok()) {
+                    self.host.send(&answer);
+                }
+                self.buffers.push(job.buffer);
+                *self.result_of(seq) = Some(result);
+            }
+            (JobPurpose::Sync, result) => self.input(TargetInput::Synced { ok: result.is_ok() }),
+            (_, Err(error)) => self.input(TargetInput::Spoiled { error }),
+            (_, Ok(())) => {}
+        }
+    }
+
+    fn answer_to(&self, job: &DiskJob) -> Option<ToSource> {
+        let geometry = self.host.disks().geometry();
+        let (mark, body) = match job.work {
+            DiskWork::Digest { region, .. } => {
+                let (own, others) = job.buffer.split_at(geometry.digests_bytes());
+                let pairs = own.chunks(DIGEST_BYTES).zip(others.chunks(DIGEST_BYTES)).zip(0..);
+                let differing = pairs.map(|((own, other), piece)| u64::from(own != other) << piece);
+                (geometry.mark_at(region), differing.sum::<u64>().to_le_bytes().to_vec())
+            }
+            DiskWork::Survey { .. } => {
+                (MarkId::EVERYTHING, job.found.iter().flat_map(|it| it.to_le_bytes()).collect())
+            }
+            _ => return None,
+        };
+        Some(ToSource::Answer { item: key_of(mark), body })
+    }
+
+    /// Tells the machine of the elements that have ended in their turn. Returns whether any had.
+    pub fn report_applied(&mut self) -> bool {
+        let mut is_active = false;
+        while let Some((seq, Some(result))) = self.unreported.pop_front_if(|(_, end)| end.is_some())
+        {
+            is_active = true;
+            self.input(TargetInput::Applied { seq, result });
+        }
+        is_active
+    }
+
+    /// Leaves out regions beyond this copy's end. A larger disk begins with a new resync.
+    fn marks_of(&self, items: &[ItemKey]) -> Vec<MarkId> {
+        let marks = items.iter().filter_map(|item| number_in(&item.0)).map(MarkId);
+        let is_here = |(disk, region)| region < self.host.disks().regions(disk);
+        marks.filter(|mark| is_here(place_of(*mark))).collect()
+    }
+}
+
+impl<H: BlockTargetHost> TargetDriver for BlockTarget<H> {
+    fn state(&mut self) -> &mut TargetDriverState {
+        &mut self.state
+    }
+
+    fn link(&mut self) -> &mut impl TargetLink {
+        &mut self.host
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn begin_stream(&mut self) {
+        let marks = self.host.disks().marks();
+        let everything = marks.contains(&MarkId::EVERYTHING);
+        self.send_marks(
+            marks.into_iter().filter(|_| !everything).map(key_of).collect(),
+            everything,
+        );
+    }
+
+    fn forget_marks(&mut self) {
+        self.host.marks_handed_over();
+        self.jobs.order(JobPurpose::Upkeep, DiskWork::Unmark(self.host.disks().marks()));
+    }
+
+    fn mark(&mut self, items: &[ItemKey]) {
+        self.jobs.order(JobPurpose::Upkeep, DiskWork::MarkFirst(self.marks_of(items)));
+    }
+
+    fn unmark(&mut self, items: &[ItemKey]) {
+        self.jobs.order(JobPurpose::Upkeep, DiskWork::Unmark(self.marks_of(items)));
+    }
+
+    fn sync_all(&mut self) {
+        self.jobs.order(JobPurpose::Sync, DiskWork::FlushAll);
+    }
+
+    fn observe(&mut self, event: &VolumeNews) {
+        if let VolumeNews::CaughtUp { .. } = event {
+            self.host.caught_up();
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The role of a data path, and how the control loop's commands change it.
+//!
+//! ```text
+//!   source <-- Serve -- idle -- Follow --> target -- Serve --> source
+//! ```
+//! `Close` leads back to idle. Before `Serve` and `Close`, a target makes durable what it has
+//! received. Commands are carried out one after the other, except that a fence and a probe
+//! overtake.
+
+use std::collections::VecDeque;
+
+use havre_core::{
+    effect::{Outcome, VolumeNews, VolumeRequest},
+    ids::OpId,
+    replication::{source::SourceOrder, target::TargetOrder},
+};
+
+use super::{SourceDriver, TargetDriver};
+
+#[derive(Debug, Clone, Default)]
+pub enum DataPathRole<S, T> {
+    #[default]
+    Idle,
+    Source(Box<S>),
+    Target(Box<T>),
+}
+
+#[derive(Debug, Clone)]
+struct RunningCommand<A> {
+    op: OpId,
+    request: VolumeRequest,
+    asker: A,
+    /// How the role's machine has ended it, while the role is being changed.
+    outcome: Outcome,
+}
+
+/// The role and its commands. `A` says where the answer to a command goes.
+#[derive(Debug, Clone)]
+pub struct DataPathRoles<S, T, A> {
+    pub role: DataPathRole<S, T>,
+    running: Option<RunningCommand<A>>,
+    waiting: VecDeque<(VolumeRequest, A)>,
+    last_op: u64,
+}
+
+impl<S, T, A> Default for DataPathRoles<S, T, A> {
+    fn default() -> Self {
+        Self { role: DataPathRole::Idle, running: None, waiting: VecDeque::new(), last_op: 0 }
+    }
+}
+
+impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
+    const fn next_op(&mut self) -> OpId {
+        self.last_op += 1;
+        OpId(self.last_op)
+    }
+
+    /// Returns whether the role's machine has taken the command.
+    fn pass_on(&mut self, op: OpId, request: &VolumeRequest) -> bool {
+        use DataPathRole::{Source, Target};
+        use VolumeRequest::{Admit, Close, Serve, Settle, Solo};
+        match (request, &mut self.role) {
+            (&Serve { generation, held }, Source(source)) => {
+                source.command(op, SourceOrder::Serve { generation, held });
+            }
+            (&Admit { full, .. }, Source(it)) => it.command(op, SourceOrder::Admit { full }),
+            (&Solo { generation }, Source(it)) => it.command(op, SourceOrder::Solo(generation)),
+            (&Close { clean }, Source(it)) => it.command(op, SourceOrder::Close { clean }),
+            (Serve { .. }, Target(target)) => target.command(op, TargetOrder::Serve),
+            (Settle, Target(target)) => target.command(op, TargetOrder::Settle),
+            (Close { .. }, Target(target)) => target.command(op, TargetOrder::Close),
+            _ => return false,
+        }
+        true
+    }
+}
+
+/// A module's data path on one node.
+pub trait DataPathDriver {
+    type Source: SourceDriver;
+    type Target: TargetDriver;
+    type Asker;
+
+    fn roles(&mut self) -> &mut DataPathRoles<Self::Source, Self::Target, Self::Asker>;
+    /// Ends the present role, and then checks the copy (`Prepare`), opens it (`Serve`, `Follow`) or
+    /// leaves it alone (`Close`). `None`: [`role_changed`](Self::role_changed) follows.
+    fn change_role(&mut self, request: &VolumeRequest) -> Option<Outcome>;
+    fn answer(&mut self, asker: Self::Asker, outcome: Outcome);
+    fn report(&mut self, event: VolumeNews);
+
+    /// Takes a command of the control loop. A probe of a disk is not for the driver.
+    fn command(&mut self, request: VolumeRequest, asker: Self::Asker) {
+        let roles = self.roles();
+        let op = roles.next_op();
+        let outcome = match (request, &mut roles.role) {
+            (VolumeRequest::Fence, DataPathRole::Source(source)) => {
+                source.command(op, SourceOrder::Fence);
+                Outcome::Done
+            }
+            (VolumeRequest::Probe(_), DataPathRole::Source(source)) => {
+                let now = source.now();
+                source.state().machine.probed(now)
+            }
+            (VolumeRequest::Fence | VolumeRequest::Probe(_), _) => Outcome::Done,
+            (request, _) => {
+                roles.waiting.push_back((request, asker));
+                self.advance();
+                return;
+            }
+        };
+        self.answer(asker, outcome);
+    }
+
+    /// Passes the role's reports on, and goes on with the commands. Returns whether there were any.
+    fn advance(&mut self) -> bool {
+        let mut is_active = false;
+        while self.take_reports() || self.begin_command() {
+            is_active = true;
+        }
+        is_active
+    }
+
+    /// Completes the command for which the role was changed.
+    fn role_changed(&mut self, changed: Outcome) {
+        let Some(RunningCommand { asker, outcome, .. }) = self.roles().running.take() else {
+            return;
+        };
+        self.answer(asker, if changed == Outcome::Done { outcome } else { changed });
+    }
+
+    #[doc(hidden)]
+    fn begin_command(&mut self) -> bool {
+        let roles = self.roles();
+        let Some((request, asker)) = roles.waiting.pop_front_if(|_| roles.running.is_none()) else {
+            return false;
+        };
+        let op = roles.next_op();
+        let (is_passed_on, is_idle) =
+            (roles.pass_on(op, &request), matches!(roles.role, DataPathRole::Idle));
+        let outcome = Outcome::Done;
+        roles.running = Some(RunningCommand { op, request: request.clone(), asker, outcome });
+        let ended = match request {
+            _ if is_passed_on => None,
+            VolumeRequest::Admit { .. } | VolumeRequest::Solo { .. } => {
+                Some(Outcome::Failed("this node is not the primary".into()))
+            }
+            // Nothing was received that is not durable.
+            VolumeRequest::Settle => Some(Outcome::Done),
+            VolumeRequest::Prepare if !is_idle => Some(Outcome::Done),
+            _ => self.change_role(&request),
+        };
+        ended.into_iter().for_each(|outcome| self.role_changed(outcome));
+        true
+    }
+
+    #[doc(hidden)]
+    fn take_reports(&mut self) -> bool {
+        let roles = self.roles();
+        let (reports, is_target) = match &mut roles.role {
+            DataPathRole::Idle => return false,
+            DataPathRole::Source(source) => (&mut source.state().reports, false),
+            DataPathRole::Target(target) => (&mut target.state().reports, true),
+        };
+        if reports.events.is_empty() && reports.finished.is_empty() {
+            return false;
+        }
+        let events = std::mem::take(&mut reports.events);
+        let ended = roles.running.as_mut().and_then(|running| {
+            let (_, outcome) = reports.finished.iter().find(|(op, _)| *op == running.op)?;
+            running.outcome = outcome.clone();
+            Some((running.request.clone(), *outcome == Outcome::Done))
+        });
+        reports.finished.clear();
+        events.into_iter().for_each(|event| self.report(event));
+        let changed = match ended {
+            None => None,
+            Some((close @ VolumeRequest::Close { .. }, _)) => self.change_role(&close),
+            Some((serve @ VolumeRequest::Serve { .. }, true)) if is_target => {
+                self.change_role(&serve)
+            }
+            Some(_) => Some(Outcome::Done),
+        };
+        changed.into_iter().for_each(|outcome| self.role_changed(outcome));
+        true
+    }
+}

@@ -1,0 +1,144 @@
+//! Carries out the actions of the target's machine.
+
+use havre_core::{
+    effect::VolumeNews,
+    ids::{OpId, Seq},
+    machine::{Machine as _, Out},
+    replication::{
+        stream::{ItemKey, StreamElement, ToSource, in_messages},
+        target::{ReplicationTarget, TargetAction, TargetInput, TargetOrder},
+    },
+    time::Instant,
+};
+
+use super::RoleReports;
+
+/// The connection to the source.
+pub trait TargetLink {
+    /// Begins to connect; the machine is told when that has succeeded.
+    fn connect(&mut self, now: Instant) -> Result<(), String>;
+    /// Sends a message if the source is connected.
+    fn send(&mut self, message: &ToSource);
+    /// Closes the connection after what was sent on it.
+    fn disconnect(&mut self, now: Instant);
+}
+
+#[derive(Debug, Clone)]
+pub struct TargetDriverState {
+    pub machine: ReplicationTarget,
+    /// The machine's actions, and the room for those that follow from carrying them out.
+    out: Out<TargetAction>,
+    spare: Out<TargetAction>,
+    /// Whether the machine wants the element applied that has arrived last.
+    is_wanted: bool,
+    pub reports: RoleReports,
+}
+
+impl TargetDriverState {
+    pub fn new(machine: ReplicationTarget) -> Self {
+        let reports = RoleReports::default();
+        Self { machine, out: Out::new(), spare: Out::new(), is_wanted: false, reports }
+    }
+}
+
+/// A store in the role of target. Each required method carries out the [`TargetAction`] of its
+/// name, and reports with [`tell`](Self::tell), at once or later.
+pub trait TargetDriver {
+    fn state(&mut self) -> &mut TargetDriverState;
+    fn link(&mut self) -> &mut impl TargetLink;
+    fn now(&self) -> Instant;
+
+    /// A resync begins. The store calls [`send_marks`](Self::send_marks), at once or later.
+    fn begin_stream(&mut self);
+    fn forget_marks(&mut self);
+    fn mark(&mut self, items: &[ItemKey]);
+    fn unmark(&mut self, items: &[ItemKey]);
+    fn sync_all(&mut self);
+    /// Shows the store an event before the control loop gets it.
+    fn observe(&mut self, _: &VolumeNews) {}
+
+    fn command(&mut self, op: OpId, order: TargetOrder) {
+        self.input(TargetInput::Order { op, order });
+    }
+
+    /// Tells the machine something. [`run`](Self::run) must follow, unless that is the caller.
+    #[inline]
+    fn tell(&mut self, input: TargetInput) {
+        let now = self.now();
+        let TargetDriverState { machine, out, .. } = self.state();
+        machine.handle(now, input, out);
+    }
+
+    #[inline]
+    fn input(&mut self, input: TargetInput) {
+        self.tell(input);
+        self.run();
+    }
+
+    fn event(&mut self, event: VolumeNews) {
+        self.state().reports.events.push(event);
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        let TargetDriverState { machine, out, .. } = self.state();
+        machine.handle_timeout(now, out);
+        self.run();
+    }
+
+    /// Returns whether the element is to be applied, and is neither a repetition nor out of turn.
+    fn accepts(&mut self, seq: Seq, element: &StreamElement) -> bool {
+        self.input(TargetInput::Received { seq, kind: element.into() });
+        std::mem::take(&mut self.state().is_wanted)
+    }
+
+    /// Tells the source where this copy may differ.
+    fn send_marks(&mut self, items: Vec<ItemKey>, everything: bool) {
+        for items in in_messages(items) {
+            self.link().send(&ToSource::Marks { items, everything: false, last: false });
+        }
+        self.link().send(&ToSource::Marks { items: Vec::new(), everything, last: true });
+    }
+
+    /// Carries out every action, and those that follow from them.
+    fn run(&mut self) {
+        loop {
+            let TargetDriverState { out, spare, .. } = self.state();
+            if out.is_empty() {
+                return;
+            }
+            let mut actions = std::mem::replace(out, std::mem::take(spare));
+            actions.drain().for_each(|action| act(self, action));
+            self.state().spare = actions;
+        }
+    }
+}
+
+#[inline]
+fn act<D: TargetDriver + ?Sized>(driver: &mut D, action: TargetAction) {
+    match action {
+        TargetAction::Connect => {
+            let now = driver.now();
+            if let Err(reason) = driver.link().connect(now) {
+                driver.tell(TargetInput::Disconnected { reason });
+            }
+        }
+        TargetAction::Disconnect => {
+            let now = driver.now();
+            driver.link().disconnect(now);
+        }
+        TargetAction::Send(message) => driver.link().send(&message),
+        TargetAction::SendMarks => driver.begin_stream(),
+        TargetAction::ForgetMarks => driver.forget_marks(),
+        TargetAction::Mark(items) => driver.mark(&items),
+        TargetAction::Unmark(items) => driver.unmark(&items),
+        TargetAction::Apply { .. } => driver.state().is_wanted = true,
+        TargetAction::SyncAll => driver.sync_all(),
+        TargetAction::News(event) => {
+            driver.observe(&event);
+            driver.event(event);
+        }
+        TargetAction::Finished { op, outcome } => {
+            driver.state().reports.finished.push((op, outcome));
+        }
+    }
+}

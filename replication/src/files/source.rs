@@ -1,0 +1,147 @@
+//! The store of directories in the role of source: what each change makes dirty, what is shipped
+//! of it, and what a resync must copy. The front end applies the changes.
+
+use havre_core::replication::{
+    intent::{MarkId, MarkSet},
+    item::MarkedItem,
+    record::{FileId, FileTime, ReplicatedChange},
+    source::{ReplicationSource, RequestTicket, SourceMode, SourceRequest, SourceRequestKind},
+    stream::ItemKey,
+};
+
+use super::{
+    directories::ReplicatedDirectories,
+    dirty_set::DirtySet,
+    encoder::ChangeEncoder,
+    history::{CopyOrder, MarkedChanges},
+    links::LinkIndex,
+    operation::{ApplicationFiles, FileOperation},
+    selection::{DirtySelection, SelectionContext},
+};
+
+pub struct FileSource {
+    pub places: ReplicatedDirectories,
+    pub dirty: DirtySet,
+    pub encoder: ChangeEncoder,
+    pub history: MarkedChanges,
+    selection: DirtySelection,
+    links: LinkIndex,
+}
+
+/// An operation that the front end has applied, or has failed to.
+#[derive(Debug, Clone, Copy)]
+pub struct AppliedChange<'a> {
+    pub ticket: RequestTicket,
+    pub marks: MarkSet,
+    pub operation: FileOperation<'a>,
+    /// What it has changed; `None` if it has failed, perhaps halfway.
+    pub changes: Option<&'a [ReplicatedChange]>,
+    /// The time that it gave its file, if the target would not learn that otherwise.
+    pub modified: Option<(FileId, FileTime)>,
+}
+
+impl FileSource {
+    pub fn new(places: ReplicatedDirectories, dirty: DirtySet) -> Self {
+        Self {
+            history: MarkedChanges::new(places.geometry()),
+            places,
+            dirty,
+            encoder: ChangeEncoder::default(),
+            selection: DirtySelection::default(),
+            links: LinkIndex::default(),
+        }
+    }
+
+    /// Describes an operation that is about to be submitted to the machine.
+    pub fn request(
+        &mut self,
+        machine: &ReplicationSource,
+        files: &mut dyn ApplicationFiles,
+        operation: FileOperation<'_>,
+        kind: SourceRequestKind,
+    ) -> SourceRequest {
+        use ReplicatedChange::{SetTimes, Sync, Write};
+        let mut context = SelectionContext {
+            table: &mut self.dirty,
+            places: &self.places,
+            files,
+            links: &mut self.links,
+            root: operation.root,
+            alone: matches!(machine.mode(), SourceMode::Solo | SourceMode::Orphaned),
+        };
+        let marks = self.selection.marks(&mut context, operation);
+        for mark in marks.as_slice().iter().filter(|_| !machine.ships()) {
+            if let Some(item) = self.dirty.item(*mark).filter(|_| !machine.intent().has(*mark)) {
+                self.history.begin(*mark, item);
+            }
+        }
+        let mut changes = operation.changes.iter();
+        let bytes = changes.clone().map(ReplicatedChange::payload_len).sum();
+        let commutes = operation.file.is_some()
+            && changes.all(|it| matches!(it, Write { .. } | SetTimes { .. } | Sync { .. }));
+        SourceRequest { kind, bytes, marks, commutes }
+    }
+
+    /// Call it right before an operation is applied, if the machine ships changes.
+    pub fn before_shipped_change(
+        &mut self,
+        ticket: RequestTicket,
+        operation: FileOperation<'_>,
+        files: &mut dyn ApplicationFiles,
+    ) {
+        self.encoder.before(ticket, operation, files, &mut self.links, &self.places);
+    }
+
+    /// Call it before the machine is told.
+    pub fn applied(&mut self, machine: &ReplicationSource, applied: AppliedChange<'_>) {
+        let AppliedChange { ticket, marks, operation, changes, modified } = applied;
+        for mark in marks.as_slice() {
+            match self.dirty.item(*mark).filter(|_| !machine.ships()) {
+                Some(item) => self.history.applied(*mark, item, operation),
+                None => self.history.forget(*mark),
+            }
+        }
+        let Some(changes) = changes.filter(|_| machine.ships()) else {
+            return self.encoder.forget(ticket);
+        };
+        if let Some((id, time)) = modified {
+            self.encoder.after(ticket, operation.root, id, time);
+        }
+        self.encoder.cross(ticket, changes, &self.places);
+    }
+
+    /// The application has closed a file for the last time.
+    pub fn closed(&mut self, id: FileId) {
+        self.selection.closed(id);
+        self.encoder.closed(id);
+    }
+
+    pub fn key_of(&self, mark: MarkId) -> Option<ItemKey> {
+        self.dirty.item(mark).map(|item| ItemKey(item.encode()))
+    }
+
+    /// The target's copy may differ there in any way.
+    pub fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String> {
+        let mark_of = |item: &ItemKey| {
+            let mark = self.dirty.id(MarkedItem::decode(&item.0).map_err(|it| it.to_string())?);
+            self.history.forget(mark);
+            Ok(mark)
+        };
+        items.iter().map(mark_of).collect()
+    }
+
+    /// The items of a full resync: each replicated directory with everything in it.
+    pub fn whole_copy(&mut self) -> Vec<MarkId> {
+        let whole = self.places.tops().flat_map(|directory| {
+            [MarkedItem::Attributes { at: directory.clone() }, MarkedItem::Tree { directory }]
+        });
+        let items: Vec<MarkId> = whole.map(|item| self.dirty.id(item)).collect();
+        items.iter().for_each(|item| self.history.doubt(*item));
+        items
+    }
+
+    /// What a resync must do for a dirty region; `None`: it stands for nothing any more.
+    pub fn copy_order(&mut self, mark: MarkId) -> Option<CopyOrder> {
+        Some(self.history.take(mark, self.dirty.item(mark)?.clone()))
+    }
+}

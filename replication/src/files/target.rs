@@ -1,0 +1,144 @@
+//! The store of directories in the role of target: carries out the elements of the stream, and
+//! knows what must be flushed.
+
+use std::io;
+
+use havre_core::replication::{
+    intent::MarkId,
+    item::{MarkedItem, ResyncStep},
+    record::ReplicatedChange,
+    stream::{ItemKey, StreamElement, ToSource},
+};
+
+use super::{
+    apply::ChangeApplier, dirty_set::DirtySet, resync::ResyncTarget, unflushed::UnflushedChanges,
+};
+use crate::fs::Handle;
+
+pub struct FileTarget {
+    pub dirty: DirtySet,
+    pub applier: ChangeApplier,
+    pub resync: ResyncTarget,
+    /// Dirty regions of the source that must be durable here before the next element is applied.
+    unsaved: Vec<MarkId>,
+    unflushed: UnflushedChanges,
+}
+
+/// Why an element was not carried out.
+#[derive(Debug)]
+pub struct ElementFailure {
+    pub text: String,
+    /// What the file system said, if it is the cause.
+    pub cause: Option<io::Error>,
+}
+
+impl From<String> for ElementFailure {
+    fn from(text: String) -> Self {
+        Self { text, cause: None }
+    }
+}
+
+/// An open file that must be flushed.
+pub struct UnflushedFile {
+    pub file: Handle,
+    /// Not its attributes.
+    pub only_data: bool,
+}
+
+impl FileTarget {
+    pub fn new(dirty: DirtySet, applier: ChangeApplier) -> Self {
+        let (resync, unsaved, unflushed) = Default::default();
+        Self { dirty, applier, resync, unsaved, unflushed }
+    }
+
+    fn marks_of(&mut self, items: &[ItemKey]) -> Vec<MarkId> {
+        let items = items.iter().map(|item| MarkedItem::decode(&item.0));
+        items.map(|item| item.map_or(MarkId::EVERYTHING, |item| self.dirty.id(item))).collect()
+    }
+
+    /// [`save_marks`](Self::save_marks) must follow before the next element.
+    pub fn mark(&mut self, items: &[ItemKey]) {
+        let marks = self.marks_of(items);
+        self.unsaved.extend(marks);
+    }
+
+    pub fn unmark(&mut self, items: &[ItemKey]) {
+        let marks = self.marks_of(items);
+        self.dirty.clear_told(&marks);
+    }
+
+    pub fn save_marks(&mut self) -> Result<(), String> {
+        let marks = std::mem::take(&mut self.unsaved);
+        let saved = if marks.is_empty() { Ok(()) } else { self.dirty.persist_told(&marks) };
+        saved.map_err(|error| format!("the mark log cannot be written: {error}"))
+    }
+
+    /// Makes the other names of dirty files dirty too. If they were not found, everything is.
+    pub fn mark_other_names(&mut self, found: io::Result<Vec<MarkedItem>>) {
+        let marks = match found {
+            Ok(items) => items.into_iter().map(|item| self.dirty.id(item)).collect(),
+            Err(_) => vec![MarkId::EVERYTHING],
+        };
+        if let Err(error) = self.dirty.persist(&marks) {
+            // The source makes them durable before it changes anything here.
+            tracing::warn!(%error, "the write-intent log cannot be written");
+        }
+    }
+
+    /// The dirty regions as the source is told of them, and whether everything is dirty.
+    pub fn dirty_keys(&self) -> (Vec<ItemKey>, bool) {
+        let marks = self.dirty.marks();
+        let items = marks.iter().filter_map(|mark| self.dirty.item(*mark));
+        (items.map(|item| ItemKey(item.encode())).collect(), self.dirty.is_everything())
+    }
+
+    /// Applies a change or a step of a resync. Returns the answer to a step that asks.
+    pub fn carry_out(
+        &mut self,
+        element: &StreamElement,
+        payload: &[u8],
+    ) -> Result<Option<ToSource>, ElementFailure> {
+        match element {
+            StreamElement::Change { change, .. } => self.apply(change, payload).map(|()| None),
+            StreamElement::Item { item, body } => {
+                self.unflushed.everything = true;
+                let step = ResyncStep::decode(body).map_err(|error| error.to_string())?;
+                let answer =
+                    self.resync.step(self.applier.places(), &mut self.dirty, &step, payload);
+                let answer = answer.map_err(|error| {
+                    let at = step.places()[0].map_or(String::new(), |at| format!(" at {at}"));
+                    let text = format!("resynchronisation: {error}{at}");
+                    ElementFailure { text, cause: Some(error) }
+                })?;
+                Ok(answer.map(|it| ToSource::Answer { item: item.clone(), body: it.encode() }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn apply(&mut self, mut bytes: &[u8], payload: &[u8]) -> Result<(), ElementFailure> {
+        while !bytes.is_empty() {
+            let (change, used) = ReplicatedChange::decode(bytes).map_err(|it| it.to_string())?;
+            bytes = &bytes[used..];
+            self.unflushed.note(&change);
+            let payload = if change.payload_len() > 0 { payload } else { &[] };
+            self.applier.apply(&change, payload).map_err(|error| ElementFailure {
+                text: error.to_string(),
+                cause: Some(error.source),
+            })?;
+        }
+        Ok(self.applier.mark_leftovers(&mut self.dirty)?)
+    }
+
+    /// The few files whose flush makes everything durable that was carried out. `None`: whole file
+    /// systems must be synced.
+    pub fn take_unflushed(&mut self) -> Option<Vec<UnflushedFile>> {
+        let unflushed = std::mem::take(&mut self.unflushed);
+        let mut files = Vec::with_capacity(unflushed.files.len());
+        for changed in unflushed.files {
+            let file = self.applier.file(changed.id).ok()?;
+            files.extend(file.map(|file| UnflushedFile { file, only_data: changed.only_data }));
+        }
+        (!unflushed.everything).then_some(files)
+    }
+}

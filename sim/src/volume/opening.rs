@@ -1,0 +1,168 @@
+//! Ends one role's use of the simulated disk, and opens it for the next: reads the write-intent log
+//! and the label, which the core's rules for real disks judge.
+
+use havre_core::{
+    effect::{Outcome, VolumeRequest},
+    generation::Origin,
+    replication::{
+        intent::MarkId,
+        label::{CopyIdentity, CopyLabel, FoundLabel, NotedLabel, standing},
+    },
+    rng::Rng,
+};
+use havre_replication::blocks::{BlockDisks as _, DiskJob};
+
+use super::{
+    MARK_LOG, VolumeConfig,
+    image::{ImageReport, ImageTask, OpenDisk, SimulatedImage},
+    scripts::DiskScript,
+};
+use crate::disk::{Block, DiskError, DiskOp};
+
+const EDITION_BITS: u32 = 32;
+
+/// The label of the copy and this node's note of it. One sector holds name and edition, so neither
+/// is ever torn; 0 means none.
+#[derive(Clone)]
+pub(super) struct SimulatedLabels {
+    /// Of label and note, if copies have labels in this run.
+    places: Option<[u64; 2]>,
+    label: u64,
+    note: u64,
+    rng: Rng,
+}
+
+impl SimulatedLabels {
+    pub(super) fn new(config: &VolumeConfig, rng: Rng) -> Self {
+        let places = config.labels.then_some([config.blocks(), MARK_LOG + config.regions + 1]);
+        Self { places, label: 0, note: 0, rng }
+    }
+
+    /// Writes the next edition, and then its note.
+    pub(super) fn renewal(&mut self) -> DiskScript {
+        self.label = self.label.max(self.note) + 1;
+        self.note = self.label;
+        let writes = self.places.into_iter().flatten().map(|at| (at, Block::whole(self.label)));
+        writes.flat_map(|(at, it)| [vec![DiskOp::Write(at, it)], vec![DiskOp::Flush]]).collect()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OpeningStage {
+    /// The jobs of the last role come to their end.
+    Leaving,
+    Reading,
+    /// What was read may be only cached, so it is made durable.
+    Marking,
+    Labelling,
+}
+
+#[derive(Clone)]
+pub(super) struct Opening {
+    request: VolumeRequest,
+    stage: OpeningStage,
+    disk: OpenDisk,
+}
+
+impl SimulatedImage {
+    pub(super) fn identity(&self) -> CopyIdentity {
+        let of = |sector: u64| {
+            let (copy, edition) = (sector >> EDITION_BITS, sector & ((1 << EDITION_BITS) - 1));
+            (sector != 0).then_some(CopyLabel { copy, edition })
+        };
+        let noted = of(self.labels.note).map(|label| NotedLabel { label, at_rest: false });
+        standing(noted, of(self.labels.label).map(|label| FoundLabel { label, in_place: true }))
+    }
+
+    pub(super) fn end_role(&mut self, left: Vec<DiskJob>) {
+        self.left = left;
+    }
+
+    pub(super) fn open(&mut self, request: VolumeRequest) {
+        let disk = self.disk.clone();
+        self.opening = Some(Opening { request, stage: OpeningStage::Leaving, disk });
+    }
+
+    pub(super) fn go_on_leaving(&mut self) -> Option<ImageReport> {
+        let is_quiet = self.running_jobs == 0;
+        let opening =
+            self.opening.as_mut().filter(|it| it.stage == OpeningStage::Leaving && is_quiet)?;
+        if !self.left.is_empty() {
+            let job = self.left.remove(0);
+            self.begin(job);
+        } else if let VolumeRequest::Close { .. } = opening.request {
+            self.opening = None;
+            return Some(ImageReport::Left(Outcome::Done));
+        } else {
+            opening.stage = OpeningStage::Reading;
+            let log = MARK_LOG..=MARK_LOG + self.disk.regions(0);
+            let reads = log.chain(self.labels.places.into_iter().flatten()).map(DiskOp::Read);
+            self.scripts.begin(ImageTask::Opening, vec![reads.collect()]);
+        }
+        None
+    }
+
+    pub(super) fn go_on_opening(
+        &mut self,
+        read: Result<Vec<Block>, DiskError>,
+    ) -> Option<ImageReport> {
+        let mut opening = self.opening.take().expect("its script was running");
+        let script = match (opening.stage, read) {
+            // An older label or note does no harm.
+            (OpeningStage::Labelling, _) => {
+                return Some(ImageReport::Opened(opening.request, opening.disk));
+            }
+            (_, Err(error)) => {
+                return Some(ImageReport::Left(Outcome::Failed(format!("the mark log: {error}"))));
+            }
+            (OpeningStage::Reading, Ok(blocks)) => match self.take_log(&mut opening, &blocks) {
+                Ok(script) => script,
+                Err(outcome) => return Some(ImageReport::Left(outcome)),
+            },
+            _ if opening.request == VolumeRequest::Prepare => {
+                return Some(ImageReport::Left(Outcome::Done));
+            }
+            _ => {
+                if self.identity().is_foreign() || self.labels.label == 0 {
+                    let copy = self.labels.rng.next_u64() >> EDITION_BITS | 1;
+                    (self.labels.label, self.labels.note) = (copy << EDITION_BITS, 0);
+                }
+                opening.stage = OpeningStage::Labelling;
+                self.labels.renewal()
+            }
+        };
+        self.scripts.begin(ImageTask::Opening, script);
+        self.opening = Some(opening);
+        None
+    }
+
+    /// Returns what makes the dirty regions durable, or how the command ends.
+    fn take_log(&mut self, opening: &mut Opening, blocks: &[Block]) -> Result<DiskScript, Outcome> {
+        let (log, labels) = blocks.split_at(self.disk.regions(0) as usize + 1);
+        let marks = (0..self.disk.regions(0)).map(MarkId).chain([MarkId::EVERYTHING]);
+        let dirty = marks.zip(log).filter(|(_, block)| **block != Block::default());
+        opening.disk.marks = dirty.map(|(mark, _)| mark).collect();
+        if let [label, note] = labels {
+            (self.labels.label, self.labels.note) = (label.0[0], note.0[0]);
+        }
+        let is_foreign = self.identity().is_foreign();
+        let is_unknown = match opening.request {
+            VolumeRequest::Prepare if is_foreign => {
+                return Err(Outcome::Foreign(format!("{:?}", self.identity())));
+            }
+            VolumeRequest::Serve { generation, .. }
+                if is_foreign && generation.origin != Origin::Forced =>
+            {
+                return Err(Outcome::Failed("it holds another copy".into()));
+            }
+            VolumeRequest::Follow { full, .. } => full || is_foreign,
+            _ => is_foreign,
+        };
+        // After a failed flush, the system may hold a page clean without having written it.
+        let mut written = if self.distrusts_cache { opening.disk.marks() } else { Vec::new() };
+        written.extend(is_unknown.then_some(MarkId::EVERYTHING));
+        opening.disk.marks.extend(&written);
+        opening.stage = OpeningStage::Marking;
+        Ok(self.marking(&written))
+    }
+}
