@@ -28,6 +28,7 @@ fn main() -> anyhow::Result<()> {
     let spec = PairSpec {
         timeout: Duration::from_secs(5),
         pulse: Duration::from_millis(500),
+        excluded: None,
         replicated: None,
         scripts: Vec::new(),
         variables: Vec::new(),

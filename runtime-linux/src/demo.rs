@@ -123,6 +123,7 @@ pub fn ledger_in(data: &Path, program: &Path) -> PairSpec {
         timeout: TIMEOUT,
         pulse: PULSE,
         variables: vec![("DATA".to_owned(), data.display().to_string())],
+        excluded: None,
         replicated: Some(data.to_owned()),
         scripts: vec![("start_prim".to_owned(), start), ("stop_prim".to_owned(), stop)],
     }

@@ -25,6 +25,7 @@ fn build(directory: &Path) -> LaboratoryPair {
     let spec = PairSpec {
         timeout: Duration::from_secs(3),
         pulse: Duration::from_millis(100),
+        excluded: None,
         replicated: Some(data),
         scripts: Vec::new(),
         variables: Vec::new(),

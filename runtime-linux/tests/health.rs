@@ -25,6 +25,7 @@ fn start() -> (LaboratoryPair, tempfile::TempDir) {
         // orders.
         timeout: Duration::from_secs(3),
         pulse: Duration::from_millis(100),
+        excluded: None,
         replicated: None,
         scripts: Vec::new(),
         variables: Vec::new(),

@@ -78,6 +78,7 @@ fn curl_follows_a_mirror_through_start_failover_and_stop() {
         // orders.
         timeout: Duration::from_secs(3),
         pulse: Duration::from_millis(100),
+        excluded: None,
         replicated: None,
         scripts: Vec::new(),
         variables: Vec::new(),

@@ -47,6 +47,7 @@ fn build(replicated: Option<PathBuf>) -> (LaboratoryPair, tempfile::TempDir) {
     let spec = PairSpec {
         timeout: TIMEOUT,
         pulse: Duration::from_millis(100),
+        excluded: None,
         replicated,
         scripts: vec![("start_prim".to_owned(), start), ("stop_prim".to_owned(), stop)],
         variables: Vec::new(),

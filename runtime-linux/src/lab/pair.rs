@@ -37,6 +37,8 @@ pub struct PairSpec {
     pub pulse: Duration,
     /// A directory that is replicated, at the same path on both nodes; it must exist.
     pub replicated: Option<PathBuf>,
+    /// A path below it that is not replicated.
+    pub excluded: Option<&'static str>,
     /// Scripts of the module: name and text.
     pub scripts: Vec<(String, String)>,
     /// `<var>`s of the module.
@@ -73,7 +75,13 @@ impl PairSpec {
         let contract = contract_word(contract);
         let rfs = self.replicated.as_ref().map_or_else(String::new, |path| {
             let path = path.display();
-            format!("<rfs async=\"{contract}\"><replicated dir=\"{path}\"/></rfs>")
+            let Some(excluded) = self.excluded else {
+                return format!("<rfs async=\"{contract}\"><replicated dir=\"{path}\"/></rfs>");
+            };
+            format!(
+                "<rfs async=\"{contract}\"><replicated dir=\"{path}\">\
+                 <notreplicated path=\"{excluded}\"/></replicated></rfs>"
+            )
         });
         let variables: String = (self.variables.iter())
             .map(|(name, value)| format!("<var name=\"{name}\" value=\"{value}\"/>"))

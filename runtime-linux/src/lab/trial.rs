@@ -24,6 +24,8 @@ use crate::{
     ledger,
 };
 
+/// The ledger shuffles names if it finds this directory.
+const EXCLUDED: &str = "ledger/shuffled/local";
 /// Silence after which the nodes give each other up. Without a witness a busy machine must not
 /// make two primaries.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -98,22 +100,35 @@ pub(super) struct Trial<'a> {
     tell: &'a mut dyn FnMut(&str),
 }
 
+/// What the application does with names besides keeping its records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NameChanges {
+    /// Nothing that an earlier release might replicate wrongly.
+    Plain,
+    /// It also renames and links files, into and out of an excluded directory.
+    Shuffled,
+}
+
 /// Builds the machines of a pair and what they run; nothing is installed yet. Files are kept under
 /// `directory`. The nodes see their data below `disk`, which must exist or lie below `directory`.
 pub(super) fn prepare(
     ground: PairSetup,
     (directory, disk): (&Path, &Path),
     program: &Path,
+    names: NameChanges,
 ) -> Result<LaboratoryPair> {
     let data = disk.join("data");
     let ledger = disk.join("havre");
-    let spec = PairSpec { timeout: TIMEOUT, pulse: PULSE, ..demo::ledger_in(&data, &ledger) };
+    let excluded = (names == NameChanges::Shuffled).then_some(EXCLUDED);
+    let spec =
+        PairSpec { timeout: TIMEOUT, pulse: PULSE, excluded, ..demo::ledger_in(&data, &ledger) };
     let pair = LaboratoryPair::prepare(ground, directory, program, spec)?;
     for node in [0, 1] {
         pair.cluster.lab().machine(node).enter(|| {
             symlink(program, &ledger)?;
             // If this is a directory, the ledger writes its records in several ways.
             fs::create_dir(data.join("ledger"))?;
+            excluded.map_or(Ok(()), |path| fs::create_dir_all(data.join(path)))?;
             Ok(rustix::fs::syncfs(File::open(disk)?)?)
         })?;
     }
@@ -220,7 +235,8 @@ fn differences(pair: &LaboratoryPair, data: &Path) -> Result<Vec<String>> {
     loop {
         let [one, two] =
             [0, 1].map(|node| CopyListing::beneath(pair.cluster.lab().machine(node), data));
-        let found = one?.differences(&two?);
+        let mut found = one?.differences(&two?);
+        found.retain(|difference| !difference.starts_with(EXCLUDED));
         if found.is_empty() {
             return Ok(verified(pair));
         } else if begun.elapsed() > EQUAL_LIMIT {

@@ -40,7 +40,7 @@ pub fn update(
 
 /// Builds a pair that another release has installed and will run.
 fn built_by(other: &Path, places: (&Path, &Path), program: &Path) -> Result<LaboratoryPair> {
-    let mut pair = trial::prepare(GROUND, places, program)?;
+    let mut pair = trial::prepare(GROUND, places, program, trial::NameChanges::Plain)?;
     let witness = pair.cluster.witness();
     for member in [0, 1].into_iter().chain(witness) {
         pair.cluster.set_program(member, other);

@@ -1,6 +1,7 @@
 //! Records kept in four ways that applications use, in turn: appended to a file, in place in a
 //! table, in a file of their own, and in a file that gets its name when it is whole. In between,
-//! parts of another file change that no barrier ever covers.
+//! parts of another file change that no barrier ever covers. If there is a folder `shuffled`, files
+//! in it are written, linked, renamed and removed too.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -88,8 +89,26 @@ impl ScatteredRecords {
     fn scribble(&self) -> io::Result<()> {
         let place = mix(self.turn) % (SCRATCH_BYTES / PAGE_BYTES) * PAGE_BYTES;
         self.scratch.write_all_at(&[self.turn.to_le_bytes()[0]; PAGE_BYTES as usize], place)?;
+        self.shuffle();
         let passing = self.folder.join("passing");
         if self.turn.is_multiple_of(2) { fs::write(passing, "") } else { remove(&passing) }
+    }
+
+    /// Makes one change to a few names. Many are impossible at the moment, and fail.
+    fn shuffle(&self) {
+        const NAMES: [&str; 8] = ["a", "b", "d/a", "d/b", "e/a", "e/b", "local/a", "local/b"];
+        let (top, drawn) = (self.folder.join("shuffled"), mix(mix(self.slots) ^ self.turn));
+        let [from, to] = [8, 16].map(|shift| top.join(NAMES[(drawn >> shift) as usize % 8]));
+        let _ = match drawn % 8 {
+            0 => fs::hard_link(from, to),
+            1 | 2 => fs::rename(from, to),
+            3 => fs::remove_file(from),
+            4 if drawn >> 24 & 1 == 0 => fs::create_dir(top.join("d")),
+            4 => fs::rename(top.join("d"), top.join("e"))
+                .or_else(|_| fs::remove_dir_all(top.join("e"))),
+            _ => (File::options().create(true).truncate(false).write(true).open(from))
+                .and_then(|file| file.write_all_at(&drawn.to_le_bytes(), drawn >> 32 & 0x3fff)),
+        };
     }
 
     /// Every whole record.

@@ -29,7 +29,8 @@ pub fn run(
     tell: &mut dyn FnMut(&str),
 ) -> Result<TrialOutcome> {
     let disk = directory.join("disk");
-    let pair = trial::prepare(plan.ground, (directory, &disk), program)?;
+    let pair =
+        trial::prepare(plan.ground, (directory, &disk), program, trial::NameChanges::Shuffled)?;
     pair.cluster.install()?;
     let mut trial = Trial::start(pair, &disk, tell)?;
     let played = play(plan, &mut trial);

@@ -147,7 +147,7 @@ impl ScenarioRun<'_> {
         }
         if self.settled
             && judged.contains(&Property::CopiesEqual)
-            && let Some(text) = copies_differ(&self.stage)
+            && let Some(text) = copies_differ(&self.stage).or_else(|| self.stage.verify())
         {
             self.oracle.report(now, Property::CopiesEqual, text);
         }

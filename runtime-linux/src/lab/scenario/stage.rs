@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use havre_core::status::ModuleStatus;
+use havre_core::status::{ModuleStatus, State};
 use havre_sim::{
     net::{HostId, LinkConditions},
     plan::{ClusterSetup, Policy, PreferredHost},
@@ -202,6 +202,15 @@ impl ScenarioCluster {
             return None;
         }
         self.cluster.status(machine, self.module)
+    }
+
+    /// What `havre verify` objects to, if a node is primary of a pair in sync.
+    pub(super) fn verify(&self) -> Option<String> {
+        let is_primary =
+            |host: &HostId| self.status(*host).is_some_and(|it| it.state == State::Prim);
+        let primary = HostId::DATA.into_iter().find(is_primary)?;
+        let said = self.cluster.havre(self.node(primary), &["verify", "-m", MODULE]);
+        said.err().map(|error| format!("{error:#}"))
     }
 
     pub(super) fn has_power(&self, host: HostId) -> bool {
