@@ -108,10 +108,13 @@ impl ShippingWindow {
     fn adapt(&mut self, now: Instant, bytes: u64, delay: Duration) {
         (self.fastest, self.delay) = (self.fastest.min(delay), delay);
         let limit = self.limit_bytes(now);
+        let is_used = 2 * self.shipped_bytes >= limit;
         if delay > self.fastest + QUEUE_DELAY_MAX {
             self.limit_bytes = limit.saturating_sub(bytes / 2).max(LIMIT_BYTES_MIN);
-        } else if 2 * self.shipped_bytes >= limit {
+        } else if is_used {
             self.limit_bytes = (limit + bytes).min(WINDOW_BYTES_MAX);
+        }
+        if is_used {
             self.limit_until = now + LIMIT_LIFETIME + self.fastest;
         }
     }
