@@ -44,6 +44,17 @@ const fn node_of(part: PairRole) -> usize {
     }
 }
 
+/// Some of the ledger's renames cost a short resync, during which a switchover is refused.
+fn swap(trial: &Trial<'_>) -> Result<(), TrialError> {
+    let begun = Instant::now();
+    loop {
+        match trial.pair.order(0, ModuleOrder::Swap) {
+            Err(_) if begun.elapsed() < trial::LIMIT => thread::sleep(Duration::from_millis(50)),
+            ordered => return ordered.map_err(TrialError::Stuck),
+        }
+    }
+}
+
 /// Performs the plan; returns how long the pair took to be in sync again.
 fn play(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Duration, TrialError> {
     trial.records(plan.records)?;
@@ -52,7 +63,7 @@ fn play(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Duration, TrialErr
         PairActivity::Resynchronising => begin_resynchronisation(plan, trial)?,
         PairActivity::Swapping(span) => {
             trial.say("is told to swap", 0);
-            trial.pair.order(0, ModuleOrder::Swap).map_err(TrialError::Stuck)?;
+            swap(trial)?;
             thread::sleep(span);
         }
     }
