@@ -24,7 +24,7 @@ is_booted() {
 }
 
 serves_replicated_data() {
-    grep -qs ' fuse\.havre ' /proc/mounts
+    grep -qsE ' fuse(blk)?\.havre ' /proc/mounts
 }
 
 settings_of() {
@@ -146,7 +146,8 @@ before_removal() {
         done
     fi
     if serves_replicated_data; then
-        say "not removed: replicated directories are still mounted (\`findmnt -t fuse.havre\`)." \
+        say "not removed: replicated directories are still mounted" \
+            "(\`findmnt -t fuseblk.havre,fuse.havre\`)." \
             "Start the daemon if none runs, run \`havre shutdown\`, and try again"
         exit 1
     fi

@@ -36,23 +36,26 @@ mod device;
 pub mod intercept;
 mod keeper;
 mod kept_back;
+mod loop_device;
 mod names;
 mod notices;
 mod options;
 mod order;
+mod own_process;
 mod perform;
 mod prepare;
 mod resume;
 mod room;
 mod selinux;
 mod serve;
+mod syncfs;
 mod times;
 mod tree;
 
 use std::{
     collections::VecDeque,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -63,6 +66,7 @@ use havre_core::{
 use havre_replication::files::exclusions::ExcludedEntries;
 use rustix::{fs::Statx, io::Errno};
 
+pub(crate) use self::device::pin_namespace;
 use self::{
     abi::{IN_HEADER_BYTES, ROOT, ReplyEncoder, RequestHeader, RequestReader, WRITE_IN_BYTES, op},
     action::{FileAction, FileRange},
@@ -74,10 +78,13 @@ use self::{
     perform::ActionOutcome,
     room::SpaceWatch,
     serve::WRITE_BYTES_MAX,
+    syncfs::PendingSyncs,
     tree::InodeTree,
 };
 pub use self::{
-    device::{KIND, MountedFileSystem, mounted_at, mounts_at, mounts_below, source, unmount},
+    device::{
+        MountedFileSystem, is_replicated, mounted_at, mounts_at, mounts_below, source, unmount,
+    },
     intercept::{
         AppliedOperation, DirectCall, FileReference, Interceptor, Operation, PassThrough,
         UnlinkedFile,
@@ -144,13 +151,15 @@ pub struct ServedFiles {
     room: SpaceWatch,
     /// Whether the kernel had no further request when it was last asked.
     lull: bool,
-    /// Set when writing has ended: only the thread that empties the kernel's cache may still write.
+    /// Set when writing has ended: only the process that empties the kernel's cache may still write.
     ending: Option<Arc<kept_back::CollectionProgress>>,
 }
 
 /// A mounted directory.
 pub struct FuseSession {
+    directory: PathBuf,
     files: ServedFiles,
+    syncs: PendingSyncs,
     /// Requests that wait until an operation has been applied.
     deferred: VecDeque<Vec<u8>>,
     ended: bool,
@@ -163,7 +172,7 @@ impl FuseSession {
     /// `EBUSY` if a Havre mount is there already, otherwise the kernel's error. Nothing is mounted
     /// then.
     pub fn mount(directory: &Path, options: MountOptions) -> Result<Self, Errno> {
-        let is_ours = |mounted: MountedFileSystem| mounted.kind == KIND;
+        let is_ours = |mounted: MountedFileSystem| is_replicated(&mounted.kind);
         if mounted_at(directory).ok().flatten().is_some_and(is_ours) {
             return Err(Errno::BUSY);
         }
@@ -172,13 +181,18 @@ impl FuseSession {
         let tree =
             InodeTree::new(options.root, beneath, InodeTable::create()?, options.descriptors_max)?;
         let device = FuseDevice::open()?;
-        let warning = device.mount(directory, WRITE_BYTES_MAX, &source(options.owner))?;
-        let mut session = Self::assemble(device, tree, options);
-        session.files.warnings.extend(warning);
+        let warnings = device.mount(directory, WRITE_BYTES_MAX, &source(options.owner))?;
+        let mut session = Self::assemble(directory, device, tree, options);
+        session.files.warnings.extend(warnings);
         Ok(session)
     }
 
-    fn assemble(device: FuseDevice, mut tree: InodeTree, options: MountOptions) -> Self {
+    fn assemble(
+        directory: &Path,
+        device: FuseDevice,
+        mut tree: InodeTree,
+        options: MountOptions,
+    ) -> Self {
         if options.caches_writes() {
             tree.trust_kernel_with_times();
         }
@@ -203,7 +217,13 @@ impl FuseSession {
             foreign_told: false,
             ending: None,
         };
-        Self { files, deferred: VecDeque::new(), ended: false }
+        Self {
+            directory: directory.to_owned(),
+            files,
+            syncs: PendingSyncs::default(),
+            deferred: VecDeque::new(),
+            ended: false,
+        }
     }
 
     /// Tells `keeper` from now on which descriptors must outlive this process.
@@ -287,6 +307,7 @@ impl FuseSession {
                 }
             }
         }
+        handled += self.go_on_syncing(interceptor);
         if handled == 0 { TurnOutcome::Idle } else { TurnOutcome::Handled(handled) }
     }
 
@@ -310,6 +331,10 @@ impl FuseSession {
                 return;
             }
         };
+        if self.take_sync(&header, &buffer) {
+            self.files.recycle(buffer);
+            return;
+        }
         if self.files.is_too_late(&header, &buffer) {
             self.files.answer(header.unique, Err(Errno::IO));
             self.files.recycle(buffer);

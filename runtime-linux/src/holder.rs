@@ -41,7 +41,7 @@ pub use self::{
     client::{HeldSession, HolderClient, HolderKeeper},
     port::HeldPort,
 };
-use crate::fuse::{SessionDescriptors, unmount};
+use crate::fuse::{SessionDescriptors, pin_namespace, unmount};
 
 /// Connections served at once; a daemon has one and one more for each mount.
 const CONNECTIONS_MAX: usize = 256;
@@ -93,6 +93,7 @@ struct Holder {
 pub fn run(socket: &Path) -> io::Result<()> {
     let listener = listen(socket)?;
     prepare_process();
+    let _namespace = pin_namespace()?;
     let mut holder = Holder::default();
     let mut connections: Vec<OwnedFd> = Vec::new();
     loop {

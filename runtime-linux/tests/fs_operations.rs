@@ -639,8 +639,8 @@ fn every_operation_behaves_as_beneath_and_is_replicated_with_parallel_direct_wri
 }
 
 /// Makes the kernel drop unused names and inodes from its caches (`drop_caches`, proc(5)).
-fn evict() {
-    rustix::fs::sync();
+fn evict(mounted: &Path) {
+    rustix::fs::syncfs(fs::File::open(mounted).expect("open")).expect("syncfs");
     fs::write("/proc/sys/vm/drop_caches", "2").expect("root may");
 }
 
@@ -703,7 +703,7 @@ fn a_file_keeps_its_times_and_its_number_when_the_kernel_forgets_it() {
     // First while the daemon still has these times to set, then when it has set them.
     for pause in [0, 1500] {
         thread::sleep(std::time::Duration::from_millis(pause));
-        evict();
+        evict(&mounted);
         let mount = open(&mounted, OFlags::RDONLY).expect("open");
         for (path, before, handle) in &mut known {
             let mut file = open_by_handle(&mount, handle).expect("the kernel may ask again");
@@ -714,7 +714,7 @@ fn a_file_keeps_its_times_and_its_number_when_the_kernel_forgets_it() {
     }
     let (gone, _, handle) = &mut known[0];
     fs::remove_file(&**gone).expect("unlink");
-    evict();
+    evict(&mounted);
     let mount = open(&mounted, OFlags::RDONLY).expect("open");
     let stale = open_by_handle(&mount, handle).expect_err("it is gone");
     assert_eq!(stale.raw_os_error(), Some(libc::ESTALE));

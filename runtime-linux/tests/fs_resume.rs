@@ -191,6 +191,25 @@ fn applications_see_no_error_when_the_daemon_is_killed_with_parallel_direct_writ
     survive("parallel-back");
 }
 
+#[test]
+fn a_daemon_that_is_killed_while_it_collects_the_cache_makes_way_for_the_next() {
+    need::root();
+    let top = temporary();
+    let (mounted, _) = pair(top.path()).expect("fresh directories");
+    let served = ServedDirectory::start_held(&mounted, "ending-back", &top.path().join("holder"));
+    let mut file = fs::File::create(mounted.join("open")).expect("create");
+    file.write_all(b"cached").expect("write");
+    let order = mounted.with_file_name("end");
+    fs::write(&order, "").expect("write");
+    wait_for("the collector's write", || {
+        !order.exists() && !order.with_extension("taken").exists()
+    });
+    served.crash();
+    file.sync_all().expect("the next server answers");
+    drop((file, served));
+    assert_eq!(fs::read(mounted.join("open")).expect("read"), b"cached");
+}
+
 /// Uses every request about names. Returns open files that have lost two names each.
 fn lose_names(directory: &Path) -> std::io::Result<Vec<fs::File>> {
     let at = |name: &str| directory.join(name);

@@ -90,7 +90,7 @@ fn remove(site: &mut PackageSite, written: &[String]) {
     site.follow("removal.md", "Remove Havre from a cluster");
     let left = "find /usr /etc/systemd/system/*.wants -name '*havre*'
         find /proc/[0-9]*/exe -lname '/usr/bin/havre*' 2>/dev/null || true
-        grep -e fuse.havre -e '/srv/shop.* ro,' /proc/mounts || true
+        grep -e ' fuse[a-z]*.havre ' -e '/srv/shop.* ro,' /proc/mounts || true
         grep 10.77.0.100 /proc/net/fib_trie || true";
     assert_eq!(site.on_all(left), ["", "", ""], "files, processes, mounts, addresses");
     assert!(site.on_all("ls /var/lib/havre").iter().all(|state| !state.is_empty()));

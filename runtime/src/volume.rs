@@ -11,3 +11,12 @@ pub mod room;
 pub mod stream;
 #[cfg(test)]
 pub(crate) mod testkit;
+
+/// Whether `sync` and `syncfs` are barriers in a replicated directory of this machine. Linux passes
+/// them on from 6.18, to mounts on a block device (docs/adr/0021-fuseblk.md).
+pub fn syncfs_is_barrier() -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
+    let version = numbers.next().and_then(Result::ok).zip(numbers.next().and_then(Result::ok));
+    version >= Some((6, 18)) && std::path::Path::new("/dev/loop-control").exists()
+}

@@ -23,11 +23,13 @@ use super::{
     abi::{
         NOTIFY_INVAL_INODE, NOTIFY_RESEND, OUT_HEADER_BYTES, ReplyEncoder as _, UNIQUE_INTERRUPT,
     },
-    selinux,
+    loop_device, selinux,
 };
 
 /// Type of our mounts, as the kernel lists them.
-pub const KIND: &str = "fuse.havre";
+const KIND: &str = "fuseblk.havre";
+/// Their type where no loop device can be had, and in release 0.2.0 and older.
+const PLAIN_KIND: &str = "fuse.havre";
 /// Symbolic links that are followed, as many as the kernel follows.
 const LINKS_MAX: u32 = 40;
 /// Where the kernel shows its FUSE connections.
@@ -37,6 +39,8 @@ const CONTROL: &str = "/sys/fs/fuse/connections";
 #[derive(Debug)]
 pub(super) struct FuseDevice {
     fd: OwnedFd,
+    /// Declared last, so that it is closed last.
+    namespace: OwnedFd,
 }
 
 /// What one attempt to read a request gave.
@@ -54,12 +58,17 @@ impl FuseDevice {
     /// Opens a new connection, not yet mounted.
     pub(super) fn open() -> Result<Self, Errno> {
         let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NONBLOCK;
-        Ok(Self { fd: rustix::fs::open("/dev/fuse", flags, Mode::empty())? })
+        Self::adopt(rustix::fs::open("/dev/fuse", flags, Mode::empty())?)
     }
 
     /// Takes over a connection that another process has mounted.
-    pub(super) const fn adopt(fd: OwnedFd) -> Self {
-        Self { fd }
+    pub(super) fn adopt(fd: OwnedFd) -> Result<Self, Errno> {
+        Ok(Self { fd, namespace: pin_namespace()? })
+    }
+
+    /// What a process must keep open to use the connection.
+    pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; 2] {
+        [self.fd.as_fd(), self.namespace.as_fd()]
     }
 
     /// The descriptor, to wait for requests and to hand to a holder.
@@ -68,13 +77,13 @@ impl FuseDevice {
     }
 
     /// Mounts this connection over `directory`, with the restrictions and the SELinux label of what
-    /// is beneath. Returns a warning for the administrator if the label was refused.
+    /// is beneath. Returns warnings for the administrator.
     pub(super) fn mount(
         &self,
         directory: &Path,
         max_read: u32,
         source: &str,
-    ) -> Result<Option<String>, Errno> {
+    ) -> Result<Vec<String>, Errno> {
         let options = format!(
             "fd={},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,\
              max_read={max_read}",
@@ -91,15 +100,30 @@ impl FuseDevice {
                 flags |= means;
             }
         }
-        let mount = |options: String| {
-            let options = CString::new(options).map_err(|_| Errno::INVAL)?;
-            rustix::mount::mount(source, directory, KIND, flags, options.as_c_str())
+        let directory = std::path::absolute(directory).map_err(|_| Errno::NOENT)?;
+        let label = selinux::label(&directory);
+        let mount = |kind: &str, options: &str| {
+            let mount = |options: String| {
+                let options = CString::new(options).map_err(|_| Errno::INVAL)?;
+                rustix::mount::mount(source, &directory, kind, flags, options.as_c_str())
+            };
+            let Some(label) = &label else { return mount(options.to_owned()).map(|()| vec![]) };
+            match mount(options.to_owned() + &selinux::option(label)) {
+                Ok(()) => Ok(vec![]),
+                Err(error) => {
+                    mount(options.to_owned()).map(|()| vec![selinux::refused(label, error)])
+                }
+            }
         };
-        let Some(label) = selinux::label(directory) else { return mount(options).map(|()| None) };
-        match mount(options.clone() + &selinux::option(&label)) {
-            Ok(()) => Ok(None),
-            Err(error) => mount(options).map(|()| Some(selinux::refused(&label, error))),
-        }
+        let on_device = || mount(KIND, &format!("{options},blksize=4096"));
+        loop_device::mount_on(source, &directory, on_device).or_else(|error| {
+            let mut warnings = mount(PLAIN_KIND, &options)?;
+            warnings.push(format!(
+                "`sync` and syncfs(2) do not make data safe here, because no loop device can be \
+                 used ({error}); allow Havre to use /dev/loop-control and loop devices"
+            ));
+            Ok(warnings)
+        })
     }
 
     pub(super) fn receive(&self, buffer: &mut [u8]) -> Result<Received, Errno> {
@@ -194,12 +218,33 @@ pub(super) fn request_timeouts() -> Vec<String> {
     said.collect()
 }
 
-/// Takes the mount over `directory` away; open files keep working until they are closed.
+/// Whether a mount of this type serves a replicated directory.
+pub fn is_replicated(kind: &str) -> bool {
+    [KIND, PLAIN_KIND].contains(&kind)
+}
+
+/// Keeps this thread's mount namespace alive. Each process that has a connection open must do so.
+///
+/// The end of a namespace unmounts, and that waits for an answer unless the connection has ended. A
+/// process that exits leaves its namespace before its descriptors are closed, so the last process
+/// of a container would wait for itself.
+///
+/// # Errors
+/// If `/proc` is not mounted, or no descriptor is free.
+pub(crate) fn pin_namespace() -> Result<OwnedFd, Errno> {
+    rustix::fs::open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+}
+
+/// Takes the mount over `directory` away. If it serves a replicated directory, its connection ends
+/// too, because the kernel would otherwise wait for an answer of a daemon that no longer serves.
 ///
 /// # Errors
 /// What the kernel says; `EINVAL` if nothing is mounted there.
 pub fn unmount(directory: &Path) -> Result<(), Errno> {
-    rustix::mount::unmount(resolved(directory), UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)
+    let mut flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
+    let top = mounted_at(directory).ok().flatten();
+    flags.set(UnmountFlags::FORCE, top.is_some_and(|top| is_replicated(&top.kind)));
+    rustix::mount::unmount(resolved(directory), flags)
 }
 
 /// The path without symbolic links, as the kernel lists it. The mount itself is not touched: nobody
@@ -232,18 +277,8 @@ pub fn mounted_at(directory: &Path) -> std::io::Result<Option<MountedFileSystem>
 pub fn mounts_at(directory: &Path) -> std::io::Result<Vec<MountedFileSystem>> {
     let wanted = escape(&resolved(directory));
     let table = fs::read_to_string("/proc/self/mountinfo")?;
-    let mounts = table.lines().filter_map(|line| {
-        let fields: Vec<&str> = line.split(' ').collect();
-        let dash = fields.iter().position(|field| *field == "-")?;
-        if *fields.get(4)? != wanted {
-            return None;
-        }
-        let connection = fields.get(2)?.split_once(':')?.1.parse().ok()?;
-        let kind = (*fields.get(dash + 1)?).to_owned();
-        let source = (*fields.get(dash + 2)?).to_owned();
-        Some(MountedFileSystem { kind, source, connection })
-    });
-    Ok(mounts.collect())
+    let lines = table.lines().filter(|line| line.split(' ').nth(4) == Some(&wanted));
+    Ok(lines.filter_map(MountedFileSystem::parse).collect())
 }
 
 /// Where something is mounted below `directory`, as `/proc/self/mountinfo` writes the paths.
@@ -265,7 +300,7 @@ pub fn source(owner: u64) -> String {
 /// A mounted file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountedFileSystem {
-    /// Type as in the kernel's list: [`KIND`] for ours.
+    /// Type as in the kernel's list: see [`is_replicated`].
     pub kind: String,
     /// The source, as given by whoever mounted it.
     pub source: String,
@@ -274,6 +309,15 @@ pub struct MountedFileSystem {
 }
 
 impl MountedFileSystem {
+    /// Reads a line of `/proc/PID/mountinfo`.
+    pub fn parse(line: &str) -> Option<Self> {
+        let (major, minor) = line.split(' ').nth(2)?.split_once(':')?;
+        // The kernel's own form of a device number.
+        let connection = major.parse::<u32>().ok()? << 20 | minor.parse::<u32>().ok()?;
+        let mut fields = line.split_once(" - ")?.1.split(' ').map(str::to_owned);
+        Some(Self { kind: fields.next()?, source: fields.next()?, connection })
+    }
+
     /// Fails every request that waits for a daemon, at once and for good.
     ///
     /// # Errors

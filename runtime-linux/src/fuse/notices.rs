@@ -21,7 +21,7 @@ use std::{
 };
 
 use super::{
-    ServedFiles, abi::ReplyEncoder as _, action::FileAction, device::FuseDevice,
+    ServedFiles, abi::ReplyEncoder as _, action::FileAction, device::FuseDevice, own_process,
     tree::SharedDescriptor,
 };
 
@@ -81,7 +81,9 @@ fn tell(device: &FuseDevice, notices: &Receiver<Notice>) {
         let told = match &notice {
             Notice::AnswerWrite { stale: (node, bytes), .. }
             | Notice::Refused { stale: (node, bytes) } => {
-                device.expire_content(*node, bytes.start, bytes.end - bytes.start)
+                own_process::run(&device.descriptors(), || {
+                    device.expire_content(*node, bytes.start, bytes.end - bytes.start)
+                })
             }
             Notice::Grown { node } => device.expire_attributes(*node),
             Notice::Free { file } => rustix::fs::ftruncate(&**file, 0),

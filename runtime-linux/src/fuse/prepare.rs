@@ -59,7 +59,6 @@ pub(super) const fn is_change(opcode: u32) -> bool {
             | op::WRITE
             | op::FSYNC
             | op::FSYNCDIR
-            | op::SYNCFS
             | op::SETXATTR
             | op::REMOVEXATTR
             | op::FALLOCATE

@@ -1,6 +1,6 @@
 //! Takes a session over from a daemon that died.
 
-use std::os::fd::OwnedFd;
+use std::{os::fd::OwnedFd, path::Path};
 
 use rustix::io::Errno;
 
@@ -13,7 +13,7 @@ use super::{
 };
 
 impl FuseSession {
-    /// Takes over a session whose process died, and has its unanswered requests sent again.
+    /// Takes over the session over `directory`, whose process died, and has its unanswered requests sent again.
     ///
     /// `orphans` are the descriptors that a [`DescriptorKeeper`](super::DescriptorKeeper) was told
     /// to keep.
@@ -21,6 +21,7 @@ impl FuseSession {
     /// # Errors
     /// If the table cannot be read or the mount is gone.
     pub fn resume(
+        directory: &Path,
         parts: SessionDescriptors<OwnedFd>,
         orphans: Vec<(u64, OwnedFd)>,
         options: MountOptions,
@@ -29,7 +30,8 @@ impl FuseSession {
         let mut tree =
             InodeTree::new(options.root, parts.directory, arena, options.descriptors_max)?;
         tree.restore(nodes, names, orphans)?;
-        let mut session = Self::assemble(FuseDevice::adopt(parts.device), tree, options);
+        let mut session =
+            Self::assemble(directory, FuseDevice::adopt(parts.device)?, tree, options);
         session.take_interrupts();
         session.files.device.request_resend()?;
         Ok(session)

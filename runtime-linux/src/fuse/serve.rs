@@ -73,6 +73,8 @@ impl ServedFiles {
                 self.init(reader)
             }
             op::DESTROY | op::RELEASE | op::RELEASEDIR => Ok(()),
+            // Only the collector at the end of the mount gets here, and the end syncs anyway.
+            op::SYNCFS => Ok(()),
             op::OPEN if self.serves_opens => self.open(reader),
             // "Not implemented" once: from then on the kernel opens and closes by itself, which
             // saves two round trips for each. A close is no barrier, so FLUSH is not wanted either.

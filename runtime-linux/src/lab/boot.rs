@@ -14,14 +14,19 @@ use rustix::{
     thread::{LinkNameSpaceType, UnshareFlags},
 };
 
-use crate::lab::{
-    init,
-    namespace::{NetworkNamespace, join, on_own_thread, unshare},
-    services,
+use crate::{
+    fuse::{MountedFileSystem, is_replicated},
+    lab::{
+        init,
+        namespace::{NetworkNamespace, join, on_own_thread, unshare},
+        services,
+    },
 };
 
 /// How long killed processes may take to end.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
+/// After this time, a killed process is taken to wait for a mount that nobody serves any more.
+const ABORT_AFTER: Duration = Duration::from_millis(500);
 
 /// A running machine. Its first process ends when this value does, and everything with it.
 #[derive(Debug)]
@@ -119,7 +124,10 @@ impl RunningMachine {
     pub(super) fn kill(mut self) -> io::Result<()> {
         self.first.kill()?;
         let begun = Instant::now();
-        while !self.living()?.is_empty() {
+        while let Some(survivor) = self.living()?.first() {
+            if begun.elapsed() > ABORT_AFTER {
+                abort_mounts(*survivor);
+            }
             if begun.elapsed() > DEATH_LIMIT {
                 return Err(io::Error::other("processes of the machine survive its power cut"));
             }
@@ -155,6 +163,22 @@ impl RunningMachine {
             }
         }
         Ok(living)
+    }
+}
+
+/// Ends the connections of the replicated directories that were mounted in this process's machine.
+fn abort_mounts(process: Pid) {
+    let table = |process: &str| fs::read_to_string(format!("/proc/{process}/mountinfo"));
+    let mounts = |process: &str| -> Vec<MountedFileSystem> {
+        let all = table(process).unwrap_or_default();
+        all.lines().filter_map(MountedFileSystem::parse).collect()
+    };
+    // The machine also sees the mounts of its host, which must go on.
+    let host = mounts("self");
+    for mount in mounts(&process.as_raw_nonzero().to_string()) {
+        if is_replicated(&mount.kind) && !host.contains(&mount) {
+            let _ = mount.abort();
+        }
     }
 }
 

@@ -48,7 +48,7 @@ fn mount_or_resume(
             });
         }
         // The guard has ended it: nothing answers there any more.
-        close(settings, directory, false);
+        close(settings, directory);
     }
     let mut session = FuseSession::mount(directory, options).map_err(explain)?;
     if let Some(holder) = &holder {
@@ -73,7 +73,7 @@ fn resume(
     for (number, file) in &held.orphans {
         kept.push((*number, rustix::io::fcntl_dupfd_cloexec(file, 3)?));
     }
-    let mut session = FuseSession::resume(held.parts, held.orphans, options)?;
+    let mut session = FuseSession::resume(directory, held.parts, held.orphans, options)?;
     let parts = session.parts()?;
     match holder.hold(directory, &parts) {
         Ok(mut keeper) => {
@@ -86,15 +86,8 @@ fn resume(
 }
 
 /// Takes our mount over `directory` away, if there is one: served here, kept by the holder, or
-/// left by a daemon that died without one. `served`: requests are still being answered here.
-pub(super) fn close(settings: &VolumeSettings, directory: &Path, served: bool) {
-    if !served
-        && let Ok(Some(mounted)) = fuse::mounted_at(directory)
-        && belongs(&mounted, settings.holder.as_deref())
-        && let Err(error) = mounted.abort()
-    {
-        tracing::warn!(directory = %directory.display(), %error, "cannot end a left mount");
-    }
+/// left by a daemon that died without one. Requests that still wait there fail.
+pub(super) fn close(settings: &VolumeSettings, directory: &Path) {
     if is_ours(settings, directory)
         && let Err(error) = elsewhere::unmount(directory)
     {
@@ -159,7 +152,7 @@ pub(super) fn is_ours(settings: &VolumeSettings, directory: &Path) -> bool {
 /// some releases gave none.
 fn belongs(mounted: &MountedFileSystem, holder: Option<&Path>) -> bool {
     let sources = [fuse::source(owner(holder)), fuse::source(0)];
-    mounted.kind == fuse::KIND && sources.contains(&mounted.source)
+    fuse::is_replicated(&mounted.kind) && sources.contains(&mounted.source)
 }
 
 /// A number for the daemon: several may run on one machine, each with a holder of its own.
@@ -176,13 +169,13 @@ pub(super) fn obstacle(settings: &VolumeSettings, directory: &Path) -> Option<St
     let mounts = fuse::mounts_at(directory).ok()?;
     let (top, beneath) = mounts.split_last()?;
     let place = directory.display();
-    if top.kind == fuse::KIND && !belongs(top, settings.holder.as_deref()) {
+    if fuse::is_replicated(&top.kind) && !belongs(top, settings.holder.as_deref()) {
         return Some(format!(
             "{place} is replicated by another daemon of this machine already: stop it there, or \
              give each daemon a directory of its own"
         ));
     }
-    beneath.iter().any(|mounted| mounted.kind == fuse::KIND).then(|| {
+    beneath.iter().any(|mounted| fuse::is_replicated(&mounted.kind)).then(|| {
         format!(
             "{} ({}) was mounted over {place} while that was replicated: take it away with \
              `umount {place}`",

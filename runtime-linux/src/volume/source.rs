@@ -82,6 +82,8 @@ enum PendingOperation {
 /// What the helper threads report.
 pub(super) enum SourceReport {
     Synced(bool),
+    /// The file system was synced for this barrier.
+    Flushed(RequestTicket, std::io::Result<()>),
     WrittenBack,
 }
 
@@ -176,11 +178,7 @@ impl SourceDataPath {
                 .look_for_strangers())
             }
             Err(error) => {
-                settings
-                    .rfs
-                    .directories
-                    .iter()
-                    .for_each(|dir| mounting::close(settings, &dir.dir, true));
+                settings.rfs.directories.iter().for_each(|dir| mounting::close(settings, &dir.dir));
                 Err((table, error))
             }
         }
@@ -251,7 +249,7 @@ impl SourceDataPath {
             };
             self.sessions[usize::from(root)].files().reply(applied);
         }
-        settings.rfs.directories.iter().for_each(|dir| mounting::close(settings, &dir.dir, true));
+        settings.rfs.directories.iter().for_each(|dir| mounting::close(settings, &dir.dir));
         self.files.dirty
     }
 
@@ -438,6 +436,7 @@ impl SourceDataPath {
         while let Some(report) = self.syncer.result() {
             match report {
                 SourceReport::Synced(ok) => self.tell(SourceInput::Synced { ok }),
+                SourceReport::Flushed(ticket, result) => self.flushed(ticket, result),
                 SourceReport::WrittenBack => self.close(),
             }
             active = true;

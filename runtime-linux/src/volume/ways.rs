@@ -53,7 +53,7 @@ impl MountEntry {
         self.kind == ours.kind
             && self.device == ours.device
             && self.root.starts_with(&ours.root)
-            && (self.kind == fuse::KIND || cover && self.group == ours.group)
+            && (fuse::is_replicated(&self.kind) || cover && self.group == ours.group)
     }
 }
 
@@ -128,7 +128,7 @@ impl FileSystemPlace {
         let mut number = mount_of(top)?;
         for _ in 0..STACKED_MAX {
             let mount = table.iter().find(|mount| mount.id == number).ok_or_else(absent)?;
-            if mount.kind != fuse::KIND {
+            if !fuse::is_replicated(&mount.kind) {
                 return Self::under(mount, &at).ok_or_else(absent);
             }
             number = mount.parent;
@@ -273,7 +273,7 @@ mod tests {
         assert_eq!((table[1].group, table[3].group), (Some(2), None));
         assert_eq!(table[3].point, Path::new("/var/log/the app"));
         assert!(table[3].read_only && !table[1].read_only);
-        assert_eq!(table[2].kind, fuse::KIND);
+        assert!(fuse::is_replicated(&table[2].kind));
     }
 
     #[test]

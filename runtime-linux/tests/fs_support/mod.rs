@@ -77,18 +77,47 @@ fn serve(directory: &Path, mode: &str, socket: &str) {
         (!socket.is_empty()).then(|| HolderClient::connect(Path::new(socket)).expect("holder"));
     let held = client.as_ref().and_then(|client| client.fetch(directory).expect("fetch"));
     let mut session = match held {
-        Some(held) => FuseSession::resume(held.parts, held.orphans, options).expect("resume"),
+        Some(held) => {
+            FuseSession::resume(directory, held.parts, held.orphans, options).expect("resume")
+        }
         None => FuseSession::mount(directory, options).expect("mount"),
     };
     if let Some(client) = &client {
         let parts = session.parts().expect("parts");
         session.set_keeper(Box::new(client.hold(directory, &parts).expect("hold")));
     }
+    if mode.starts_with("ending") {
+        end_without_answering(&mut session, &directory.with_file_name("end"));
+    }
     if mode.starts_with("mirror") {
         let replica = directory.with_file_name("replica");
         run(&mut session, &mut LocalReplication::new(&replica));
     } else {
         run(&mut session, &mut PassThrough);
+    }
+}
+
+/// Serves until `order` exists. Then begins to collect the cache, and answers everything but the
+/// writes, so that the collector waits until the server is killed.
+fn end_without_answering(session: &mut FuseSession, order: &Path) {
+    struct Silent<'a>(&'a Path);
+    impl Interceptor for Silent<'_> {
+        fn submit(&mut self, _: &mut ServedFiles, _: Operation) {
+            let _ = fs::remove_file(self.0);
+        }
+
+        fn closed(&mut self, _: FileId) {}
+    }
+    impl PendingWork for Silent<'_> {}
+
+    while !order.exists() && session.turn(&mut PassThrough) != TurnOutcome::Ended {
+        thread::sleep(Duration::from_millis(1));
+    }
+    // The next server of this mount goes on as usual.
+    if fs::rename(order, order.with_extension("taken")).is_ok() {
+        let collector = session.end_writing();
+        thread::spawn(move || collector.collect());
+        run(session, &mut Silent(&order.with_extension("taken")));
     }
 }
 

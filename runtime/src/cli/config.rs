@@ -26,6 +26,7 @@ use crate::{
     },
     package::{CONFIGURATION, PACKAGE_BYTES_MAX, Package, PackedFile},
     plain,
+    volume::syncfs_is_barrier,
 };
 
 #[derive(Debug, Clone, Subcommand)]
@@ -264,21 +265,20 @@ fn two_primaries(file: &Path, cluster: &ClusterConfig) -> Option<Diagnostic> {
     cluster.witness.is_none().then_some(told)
 }
 
-/// A notice for directories on Linux, whose kernel does not pass these calls on to the mount.
-/// Source: docs/internals/kernels.md#sync-and-syncfs
+/// A notice for directories on Linux, if this kernel does not pass these calls on to the mount.
 fn syncfs_is_no_barrier(
     file: &Path,
     config: &ModuleConfig,
     system: HostSystem,
 ) -> Option<Diagnostic> {
     let is_mounted = config.rfs.as_ref()?.disk.kind == ReplicatedKind::Directory;
-    (is_mounted && system == HostSystem::Linux).then(|| Diagnostic {
+    (is_mounted && system == HostSystem::Linux && !syncfs_is_barrier()).then(|| Diagnostic {
         file: file.to_owned(),
         line: 1,
         column: 1,
         severity: Severity::Notice,
         message: "`sync`, `sync -f` and syncfs(2) do not make the data in a replicated directory \
-                  safe"
+                  safe on this machine: that needs Linux 6.18 or newer, and loop devices"
             .to_owned(),
         remedy: "let the application and its scripts call fsync(2) or `sync FILE`, as databases do"
             .to_owned(),
@@ -321,11 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn a_replicated_directory_on_linux_gets_a_notice_about_syncfs() {
+    fn a_replicated_directory_on_linux_gets_a_notice_where_syncfs_is_no_barrier() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let files = [dir.path().join("userconfig.xml")];
         for (system, kind, path, is_told) in [
-            (HostSystem::Linux, "", "/a", true),
+            (HostSystem::Linux, "", "/a", !syncfs_is_barrier()),
             (HostSystem::Linux, "type='block'", "/a", false),
             (HostSystem::Windows, "", "c:/a", false),
         ] {

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use super::{KernelTestResult, LIBRARY, Test, ask, packages::DebianKernel};
 
 /// Modules that the tests need, unless they are built into the kernel.
-const MODULES: [&str; 4] = ["virtio_pci", "virtio_blk", "ext4", "fuse"];
+const MODULES: [&str; 5] = ["virtio_pci", "virtio_blk", "ext4", "fuse", "loop"];
 /// Room for what the tests write, besides the programs.
 const DISK_BYTES: u64 = 3 << 30;
 /// Time after which a machine is taken to hang.

@@ -41,7 +41,7 @@ mount --bind root/run/boot_id root/proc/sys/kernel/random/boot_id
 mount -t tmpfs tmpfs root/tmp
 mount -t tmpfs -o mode=755 tmpfs root/dev
 mkdir root/dev/pts root/dev/net
-for device in null zero full random urandom tty fuse kvm net/tun; do
+for device in null zero full random urandom tty fuse loop-control kvm net/tun; do
     if [ -c /dev/$device ]; then cp -a /dev/$device root/dev/$device; fi
 done
 mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts root/dev/pts

@@ -2,10 +2,9 @@
 
 use havre_core::replication::source::SourceInput;
 use havre_replication::driver::SourceDriver as _;
-use rustix::io::Errno;
 
 use super::{SourceDataPath, SourceReport};
-use crate::{fuse::FuseSession, volume::fs::open_root};
+use crate::fuse::FuseSession;
 
 impl SourceDataPath {
     /// Before the end: has the kernel write its cached changes back, while requests are still
@@ -15,11 +14,7 @@ impl SourceDataPath {
         let kept: Vec<_> = self.directories.iter().cloned().zip(kept).collect();
         self.syncer.run(move |results| {
             for (directory, kept) in kept {
-                let open = || {
-                    let mount = open_root(&directory);
-                    mount.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
-                };
-                if let Err(error) = kept.collect(open) {
+                if let Err(error) = kept.collect() {
                     tracing::warn!(directory = %directory.display(), %error, "not written back");
                 }
             }

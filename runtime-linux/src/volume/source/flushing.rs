@@ -152,9 +152,14 @@ impl SourceDataPath {
         self.pending.insert(ticket, pending);
 
         let Some((file, data_only)) = file else {
-            let synced =
-                self.files.places.root(root).map(|dir| self.trust.sync(descriptor(&**dir)));
-            return self.flushed(ticket, synced.unwrap_or(Ok(())));
+            // A whole file system may take long, and other requests must be served meanwhile.
+            let (directory, trust) =
+                (self.files.places.root(root).ok().cloned(), self.trust.clone());
+            return self.syncer.run(move |results| {
+                let synced = directory.map_or(Ok(()), |dir| trust.sync(descriptor(&*dir)));
+                // The loop may have ended.
+                let _ = results.send(SourceReport::Flushed(ticket, synced));
+            });
         };
         if data_only && self.flushing.clean.as_ptr() == Arc::as_ptr(&file) {
             return self.flushed(ticket, Ok(()));
@@ -198,7 +203,7 @@ impl SourceDataPath {
         }
     }
 
-    fn flushed(&mut self, ticket: RequestTicket, result: io::Result<()>) {
+    pub(super) fn flushed(&mut self, ticket: RequestTicket, result: io::Result<()>) {
         let ok = result.is_ok();
         let error = result.err().map(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO));
         match self.pending.remove(&ticket) {

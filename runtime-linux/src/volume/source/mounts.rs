@@ -29,7 +29,7 @@ impl SourceDataPath {
 
     fn lies_bare(&self, index: usize) -> bool {
         let mounts = fuse::mounts_at(&self.directories[index]);
-        mounts.is_ok_and(|mounts| mounts.iter().all(|mounted| mounted.kind != fuse::KIND))
+        mounts.is_ok_and(|mounts| mounts.iter().all(|mounted| !fuse::is_replicated(&mounted.kind)))
     }
 
     /// Somebody has taken a mount away, or has aborted it: nothing can be served there any more.

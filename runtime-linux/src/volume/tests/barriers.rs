@@ -11,6 +11,7 @@ use std::{
 
 use havre_core::config::module::{BarrierAcknowledgement, WriteMode};
 use havre_harness::need;
+use havre_runtime::volume::syncfs_is_barrier;
 use rustix::mm::{MapFlags, MsyncFlags, ProtFlags};
 
 use super::Pair;
@@ -40,12 +41,13 @@ fn map_and_sync(path: &Path) {
     }
 }
 
-const BARRIERS: [(&str, Act); 6] = [
+const BARRIERS: [(&str, Act); 7] = [
     ("fsync", |path| write(path, 0).sync_all().expect("fsync")),
     ("fdatasync", |path| write(path, 0).sync_data().expect("fdatasync")),
     ("O_SYNC", |path| drop(write(path, libc::O_SYNC))),
     ("O_DSYNC", |path| drop(write(path, libc::O_DSYNC))),
     ("msync", map_and_sync),
+    ("syncfs", |path| rustix::fs::syncfs(write(path, 0)).expect("syncfs")),
     ("fsync of a directory", |path| {
         File::create(path.with_extension("new")).expect("create");
         let directory = path.parent().expect("it is in one");
@@ -53,9 +55,8 @@ const BARRIERS: [(&str, Act); 6] = [
     }),
 ];
 
-const OTHERS: [(&str, Act); 3] = [
+const OTHERS: [(&str, Act); 2] = [
     ("write and close", |path| drop(write(path, 0))),
-    ("syncfs", |path| rustix::fs::syncfs(write(path, 0)).expect("syncfs")),
     ("sync_file_range", |path| {
         let file = write(path, 0);
         crate::pieces::start_writing(&file, 0..3);
@@ -86,7 +87,8 @@ fn what_the_guide_calls_a_barrier_waits_for_the_other_node() {
         }
         let barriers = under_way(&BARRIERS);
         thread::sleep(Duration::from_millis(300));
-        for (name, thread) in &barriers {
+        let promised = |(name, _): &&(&str, _)| *name != "syncfs" || syncfs_is_barrier();
+        for (name, thread) in barriers.iter().filter(promised) {
             assert!(!thread.is_finished(), "{name} did not wait for the other node");
         }
         pair.source.wait_lost();

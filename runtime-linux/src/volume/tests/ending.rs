@@ -1,5 +1,5 @@
 //! A planned end takes everything that was written, synced or not, from files that are still open,
-//! and whoever writes on is told.
+//! and whoever writes on is told. `syncfs` takes the same.
 
 use std::{
     fs::{self, File},
@@ -13,6 +13,7 @@ use havre_core::{
     effect::VolumeRequest,
 };
 use havre_harness::need;
+use havre_runtime::volume::syncfs_is_barrier;
 use rustix::mm::{MapFlags, ProtFlags};
 
 use super::{Pair, ended, pattern};
@@ -87,6 +88,30 @@ fn a_stop_takes_what_was_written_to_files_that_are_still_open() {
         assert_equal(&Tree::read(&pair.source.dir), &Tree::read(&pair.target.dir));
         written.write_at(b"late", 0).expect_err("nobody takes it");
         drop(mapped);
+    }
+}
+
+#[test]
+fn syncfs_takes_what_was_written_to_files_that_are_still_open() {
+    need::root();
+    need::that(syncfs_is_barrier(), "Linux 6.18 or newer, with loop devices");
+    for mode in [WriteMode::Back, WriteMode::Through] {
+        let pair = Pair::running(BarrierAcknowledgement::Durable, mode);
+        let mut written = write_pages(&pair.source.path("written"));
+        // More than the kernel sends by itself before its request.
+        written.write_all(&pattern(48 << 20, 3)).expect("write");
+        let mapped = Mapped::new(&pair.source.path("mapped"));
+        let times =
+            |file: &File| file.metadata().map(|it| (it.accessed().ok(), it.modified().ok()));
+        let before = times(&written).expect("stat");
+        rustix::fs::syncfs(&written).expect("syncfs");
+        assert_eq!(times(&written).expect("stat"), before);
+        for name in ["written", "mapped"] {
+            let copy = fs::read(pair.target.path(name)).expect("there");
+            assert!(copy == fs::read(pair.source.path(name)).expect("there"), "{name}, {mode:?}");
+        }
+        drop((mapped, written));
+        pair.assert_equal_at_the_end();
     }
 }
 

@@ -298,7 +298,7 @@ fn a_mount_that_is_taken_away_while_files_are_open_is_noticed() {
     rustix::mount::mount_bind(other.path(), other.path()).expect("mount");
     crate::fuse::unmount(other.path()).expect("unmount");
     file.sync_all().expect("it is served");
-    crate::fuse::unmount(&pair.source.dir).expect("unmount");
+    rustix::mount::unmount(&pair.source.dir, rustix::mount::UnmountFlags::DETACH).expect("unmount");
     let error = pair.source.wait(|news| match news {
         VolumeNews::Failed { error } => Some(error.clone()),
         _ => None,

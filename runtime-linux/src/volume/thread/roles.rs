@@ -79,7 +79,7 @@ impl VolumeThread {
                 continue;
             }
             // Left by a daemon that died without a holder: whoever waits there is told so.
-            mounting::close(&self.settings, &config.dir, false);
+            mounting::close(&self.settings, &config.dir);
             readonly::uncover(&config.dir);
             usable::check(&self.settings, config)?;
         }
@@ -123,7 +123,7 @@ impl VolumeThread {
     pub(super) fn end_left_mounts(&self) {
         for config in &self.settings.rfs.directories {
             if mounting::is_ours(&self.settings, &config.dir) {
-                mounting::close(&self.settings, &config.dir, false);
+                mounting::close(&self.settings, &config.dir);
             }
         }
     }
