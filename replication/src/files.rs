@@ -10,6 +10,7 @@ pub mod exclusions;
 pub mod geometry;
 pub mod history;
 pub mod intent_log;
+pub mod labels;
 pub mod links;
 pub mod operation;
 pub mod quarantine;

@@ -12,6 +12,7 @@
 //! | [`files::selection`] | chooses the dirty regions of an operation |
 //! | [`files::dirty_set`] | keeps them durable in the write-intent log |
 //! | [`files::intent_log`] | the format of that log, and its recovery |
+//! | [`files::labels`] | tells this node's copy from a replaced or restored one |
 //! | [`files::history`] | remembers in memory what changed under each |
 //! | [`files::links`] | finds the other names of a file with several hard links |
 //! | [`files::encoder`] | turns an operation into the changes that the secondary gets |

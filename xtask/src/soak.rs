@@ -56,8 +56,8 @@ fn simulator(budget: &str) -> Vec<String> {
     let build = "--locked --profile dist --package havre-sim";
     let planted = format!("test {build} --test main -- --ignored found_within_so_many_seeds");
     let fuzz = |options| format!("run {build} -- fuzz --budget {budget} {options}");
-    let files =
-        ["enumerate", "fuzz --seeds 100000"].map(|how| format!("run {build} -- files {how}"));
+    let files = ["enumerate --depth 4", "fuzz --seeds 100000"]
+        .map(|how| format!("run {build} -- files {how}"));
     [planted].into_iter().chain(CAMPAIGNS.map(fuzz)).chain(files).collect()
 }
 

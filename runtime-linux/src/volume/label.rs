@@ -1,6 +1,6 @@
 //! The labels of replicated directories. Each lies in `.havre/label` on the file system that it
 //! describes; what it said last is noted in the state directory. What both mean together is decided
-//! in [`havre_core::replication::label`].
+//! in [`havre_replication::files::labels`].
 //!
 //! Labels and notes are lines of one length. A thread beside the data path overwrites them in
 //! place, a few seconds apart and only while something is written. If a file system takes no label,
@@ -18,12 +18,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::{
-    config::module::ReplicatedConfig,
-    replication::label::{self, CopyIdentity, FoundLabel},
-    rng::Rng,
+use havre_core::{config::module::ReplicatedConfig, replication::label::CopyIdentity, rng::Rng};
+use havre_replication::files::{
+    exclusions::HOUSEKEEPING,
+    labels::{LINE_BYTES, LabelEdition, LabelFile, LabelNotes},
 };
-use havre_replication::files::exclusions::HOUSEKEEPING;
 use havre_runtime::volume::helper::HelperThread;
 use rustix::{
     fs::{Mode, OFlags},
@@ -37,11 +36,8 @@ use super::{
 };
 use crate::{clock, waker::Waker};
 
-mod line;
 #[cfg(test)]
 mod tests;
-
-use line::{LINE_BYTES, LabelNote};
 
 const THREAD: &str = "havre-label";
 /// Time between two editions while something is written.
@@ -66,12 +62,12 @@ pub(super) enum DirectoryFinding {
 
 /// The labels of one module's directories, and what is noted of them.
 pub(super) struct CopyLabels {
-    notes: Vec<LabelNote>,
+    notes: LabelNotes,
     /// Why the notes have never been read.
     unread: Option<io::Error>,
     path: PathBuf,
-    /// Labels that are open while a data path runs, each with its note's position.
-    open: Vec<(usize, Arc<File>)>,
+    /// Labels that are open while a data path runs.
+    open: Vec<Arc<File>>,
     written: Option<Instant>,
     due: Option<Instant>,
     helper: HelperThread<()>,
@@ -90,15 +86,10 @@ impl CopyLabels {
         let helper = HelperThread::new(THREAD, Arc::clone(waker));
         let (notes, unread) = match read(&path) {
             Ok(notes) => (notes, None),
-            Err(error) => (Vec::new(), Some(error)),
+            Err(error) => (LabelNotes::default(), Some(error)),
         };
         let waker = Arc::clone(waker);
         Self { notes, unread, path, open: Vec::new(), written: None, due: None, helper, waker, rng }
-    }
-
-    fn note_of(&self, dir: &Path) -> Option<&LabelNote> {
-        let place = line::digest(dir);
-        self.notes.iter().find(|note| note.place == place)
     }
 
     /// Waits until nothing is being written, then reads the durable notes again.
@@ -106,7 +97,10 @@ impl CopyLabels {
         // Dropping the old helper finishes its jobs first.
         self.helper = HelperThread::new(THREAD, Arc::clone(&self.waker));
         match read(&self.path) {
-            Ok(notes) => (self.notes, self.unread) = (notes, None),
+            Ok(notes) => {
+                self.notes.replace(notes);
+                self.unread = None;
+            }
             // Go on with the notes in memory: without them the copy would get a new name, and be
             // foreign at the next start.
             Err(error) => tracing::warn!(%error, "the notes of labels cannot be read"),
@@ -120,14 +114,13 @@ impl CopyLabels {
             let path = self.path.display();
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }
-        let Some(note) = self.note_of(dir) else { return DirectoryFinding::Unlabelled };
         let place = dir.display();
-        let found = open_label(dir, OFlags::RDONLY).ok().and_then(|file| {
-            let in_place = inode(file.as_fd()) == note.inode;
-            Some(FoundLabel { label: line::read(&file)?, in_place })
-        });
-        let what = match label::standing(Some(note.noted()), found) {
-            CopyIdentity::Known | CopyIdentity::Unlabelled => return DirectoryFinding::Known,
+        let label = open_label(dir, OFlags::RDONLY).ok();
+        let found = label.map(|label| (content(&label), inode(label.as_fd())));
+        let file = found.as_ref().map(|(content, inode)| LabelFile { content, inode: *inode });
+        let what = match self.notes.judge(dir, file) {
+            CopyIdentity::Known => return DirectoryFinding::Known,
+            CopyIdentity::Unlabelled => return DirectoryFinding::Unlabelled,
             CopyIdentity::Other => "holds another copy than the one that this node had there",
             CopyIdentity::Older => {
                 "holds an older state of its data than this node had there, as after a restored \
@@ -136,7 +129,7 @@ impl CopyLabels {
             CopyIdentity::Moved => {
                 "was put back from a backup, or copied from somewhere while it was in use"
             }
-            CopyIdentity::Missing if note.mounted && !is_mounted(dir) => {
+            CopyIdentity::Missing if self.notes.was_mount_point(dir) && !is_mounted(dir) => {
                 return DirectoryFinding::Unavailable(format!(
                     "{place} was a file system of its own when this node last used it, and that is \
                      not mounted now: mount it (if its data are to stay in this directory for \
@@ -161,7 +154,7 @@ impl CopyLabels {
     /// What is known of the directories if the last data path was killed; `None` if it ended in
     /// order.
     pub(super) fn known(&self, settings: &VolumeSettings) -> Option<KnownCopyState> {
-        let until = self.notes.iter().filter(|note| !note.at_rest).map(|note| note.until).max()?;
+        let until = self.notes.killed_after()?;
         Some(KnownCopyState::of_killed(settings, until, OWN_CHANGES))
     }
 
@@ -170,6 +163,7 @@ impl CopyLabels {
     /// a new name.
     pub(super) fn begin(&mut self, directories: &[ReplicatedConfig], anew: bool) {
         self.open.clear();
+        self.notes.end();
         for config in directories {
             let label = match make_label(&config.dir) {
                 Ok(label) => label,
@@ -180,23 +174,10 @@ impl CopyLabels {
                     continue;
                 }
             };
-            let place = line::digest(&config.dir);
-            let at = self.notes.iter().position(|note| note.place == place);
-            let at = at.unwrap_or_else(|| {
-                self.notes.push(LabelNote::blank(place));
-                self.notes.len() - 1
-            });
-            let note = &mut self.notes[at];
-            let there = line::read(&label);
-            let known = there.is_some_and(|there| there.copy == note.label.copy);
-            if anew || !known {
-                note.label.copy = self.rng.next_u64().max(1);
-            }
-            let edition = there.map_or(0, |there| there.edition);
-            note.label.edition = note.label.edition.max(edition);
-            note.inode = inode(label.as_fd());
-            note.mounted = is_mounted(&config.dir);
-            self.open.push((at, Arc::new(label)));
+            let content = if anew { Vec::new() } else { content(&label) };
+            let file = LabelFile { content: &content, inode: inode(label.as_fd()) };
+            self.notes.begin(&config.dir, file, is_mounted(&config.dir), &mut self.rng);
+            self.open.push(Arc::new(label));
         }
         self.write(false);
     }
@@ -228,6 +209,7 @@ impl CopyLabels {
             self.write(true);
         }
         self.open.clear();
+        self.notes.end();
         self.due = None;
         self.settle();
     }
@@ -235,19 +217,12 @@ impl CopyLabels {
     fn write(&mut self, at_rest: bool) {
         self.due = None;
         self.written = Some(Instant::now());
-        let until = KnownCopyState::present();
-        let mut labels = Vec::with_capacity(self.open.len());
-        for (at, label) in &self.open {
-            let note = &mut self.notes[*at];
-            note.label.edition += 1;
-            note.at_rest = at_rest;
-            note.until = until;
-            labels.push((Arc::clone(label), line::encode(note.label)));
-        }
-        let notes: Vec<u8> = self.notes.iter().flat_map(LabelNote::encode).collect();
-        let path = self.path.clone();
+        let LabelEdition { labels, notes } =
+            self.notes.next_edition(KnownCopyState::present(), at_rest);
+        let (open, path) = (self.open.clone(), self.path.clone());
         self.helper.run(move |_| {
-            let labelled = labels.iter().try_for_each(|(label, text)| overwrite(label, text));
+            let labelled =
+                open.iter().zip(&labels).try_for_each(|(label, text)| overwrite(label, text));
             if let Err(error) = labelled.and_then(|()| note_down(&path, &notes)) {
                 // The older edition stays: what it says is still true.
                 tracing::warn!(%error, "the labels of replicated directories are not up to date");
@@ -256,13 +231,18 @@ impl CopyLabels {
     }
 }
 
-/// Leaves damaged notes out.
-fn read(path: &Path) -> io::Result<Vec<LabelNote>> {
+fn read(path: &Path) -> io::Result<LabelNotes> {
     let notes = match std::fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         notes => notes?,
     };
-    Ok(notes.chunks(LINE_BYTES).filter_map(LabelNote::decode).collect())
+    Ok(LabelNotes::decode(&notes))
+}
+
+/// Empty if the label cannot be read.
+fn content(label: &File) -> Vec<u8> {
+    let mut line = vec![0; LINE_BYTES];
+    label.read_exact_at(&mut line, 0).map_or(Vec::new(), |()| line)
 }
 
 fn overwrite(file: &File, text: &[u8]) -> io::Result<()> {

@@ -27,7 +27,8 @@ pub enum DirectoriesCommand {
     },
     /// Tries every short sequence of operations, at every step of a resync.
     Enumerate {
-        /// The number of operations. Each further one takes about 150 times as long.
+        /// The number of operations. Above 2, only calls that change names and one write are used,
+        /// and each further one takes about 30 times as long.
         #[arg(long, default_value_t = 2)]
         depth: usize,
         /// Divides the work into so many parts.

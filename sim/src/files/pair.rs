@@ -69,6 +69,8 @@ pub enum FileFault {
     FalseAlarm(CopyDifference),
     /// A whole verification has missed this difference.
     NotVerified(String),
+    /// A node takes its own copy for another one, or a backup for its own.
+    LabelMisjudged,
 }
 
 impl fmt::Display for FileFault {
@@ -81,6 +83,7 @@ impl fmt::Display for FileFault {
             Self::FalseAlarm(found) => {
                 write!(f, "a false alarm at {}: {}", found.place, found.kind)
             }
+            Self::LabelMisjudged => f.write_str("a label does not tell a copy from its backup"),
             Self::NotVerified(what) => write!(f, "a verification finds nothing, but {what}"),
         }
     }
@@ -93,6 +96,8 @@ pub struct FileRunTally {
     pub operations: u32,
     /// Steps of resyncs.
     pub steps: u32,
+    /// Steps of the resyncs by which the dirty sets are judged.
+    pub trial_steps: u32,
 }
 
 struct FilePair {
@@ -245,7 +250,10 @@ impl FilePair {
         }
     }
 
-    fn restart(&mut self, first: FileNode, second: FileNode) {
+    fn restart(&mut self, mut first: FileNode, mut second: FileNode) {
+        if !(first.renew_label(&mut self.rng) && second.renew_label(&mut self.rng)) {
+            self.fault.get_or_insert(FileFault::LabelMisjudged);
+        }
         self.primary = self.primary.successor(first);
         self.secondary = Secondary::new(second);
     }
@@ -327,6 +335,7 @@ impl FilePair {
         let mut trial =
             Self::new([self.primary.node.fork(), self.secondary.node.fork()], self.options);
         trial.finish();
+        self.tally.trial_steps += trial.tally.steps;
         self.fault = trial.fault.map(|fault| match fault {
             FileFault::DifferentInSync(what) => FileFault::NotDirty(what),
             other => other,

@@ -13,6 +13,11 @@ use super::{
 /// The paths of enumerated scripts: three names in a replicated directory, a directory below it,
 /// and an excluded one.
 const FEW_PATHS: [&str; 7] = ["a", "b", "c", "d", "d/a", "d/b", "x/a"];
+/// The paths of long enumerated scripts: a small file, a large one with a second hard link, a free
+/// name, and an excluded file.
+const FEWEST_PATHS: [&str; 4] = ["a", "b", "c", "x/a"];
+/// Sequences up to this length are tried with every call, and at every step of a resync.
+const SHORT_CALLS: usize = 2;
 const MANY_PATHS: [&str; 16] = [
     "a", "b", "c", "d", "d/a", "d/b", "d/c", "c/a", "c/b", "a/a", "d/c/a", "x/a", "x/b", "d/x",
     "d/x/a", "c/a.tmp",
@@ -57,6 +62,18 @@ fn calls(paths: &[&str]) -> Vec<FileStep> {
     calls
 }
 
+/// The calls of long sequences: those that change names, and one write.
+fn basic_calls() -> Vec<FileStep> {
+    use PathAction::{Create, Remove, Write};
+    let mut calls = calls(&FEWEST_PATHS);
+    calls.retain(|call| match call {
+        FileStep::On(action, path) => path != OPEN && matches!(action, Create | Remove | Write(13)),
+        FileStep::Between(action, path, _) => path != OPEN && *action != PairAction::Exchange,
+        _ => false,
+    });
+    calls
+}
+
 impl<'a> FileSearch<'a> {
     pub fn new(options: FileRunOptions, report: &'a mut dyn FnMut(FileFinding) -> bool) -> Self {
         Self { tally: FileSearchTally::default(), options, report, goes_on: true }
@@ -68,7 +85,8 @@ impl<'a> FileSearch<'a> {
         self.tally.runs += 1;
         match run(&script, options) {
             Ok(tally) => {
-                self.tally.operations += u64::from(tally.operations + tally.steps);
+                self.tally.operations +=
+                    u64::from(tally.operations + tally.steps + tally.trial_steps);
                 Some((tally.operations, tally.steps))
             }
             Err(fault) => {
@@ -79,12 +97,16 @@ impl<'a> FileSearch<'a> {
     }
 
     /// Tries every sequence of up to `depth` possible calls, with the secondary in sync, away or
-    /// resynchronising, and that resync interrupted at every step. Of `parts` searches side by
-    /// side, this one is number `part`.
+    /// resynchronising. Short sequences have every call, and their resync is interrupted at every
+    /// step; longer ones have the basic calls. Of `parts` searches side by side, this one is number
+    /// `part`.
     pub fn enumerate(&mut self, depth: usize, (part, parts): (usize, usize)) {
-        let calls = calls(&FEW_PATHS);
-        for first in calls.iter().skip(part).step_by(parts) {
-            self.extend(&mut vec![first.clone()], &calls, depth);
+        let short = (calls(&FEW_PATHS), depth.min(SHORT_CALLS));
+        let long = (depth > SHORT_CALLS).then(|| (basic_calls(), depth));
+        for (calls, depth) in [short].into_iter().chain(long) {
+            for first in calls.iter().skip(part).step_by(parts) {
+                self.extend(&mut vec![first.clone()], &calls, depth);
+            }
         }
     }
 
@@ -115,7 +137,9 @@ impl<'a> FileSearch<'a> {
             [std::slice::from_ref(&away), first, &resync, later, rest].concat()
         };
         let Some((_, steps)) = self.attempt(script(u32::MAX, &[]), options) else { return };
-        for step in 1..=steps {
+        // A long sequence meets the resync halfway and at its end.
+        let is_short = first.len() + later.len() <= SHORT_CALLS;
+        for step in (1..=steps).filter(|step| is_short || *step == steps.div_ceil(2)) {
             let endings = [vec![end.clone()], vec![away.clone()]];
             if endings.iter().any(|rest| self.attempt(script(step, rest), options).is_none()) {
                 return;

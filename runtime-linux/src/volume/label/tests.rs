@@ -148,7 +148,9 @@ fn what_is_written_without_end_gets_editions_without_being_asked_twice() {
     let mut it = Place::new();
     let edition = |it: &mut Place| {
         it.labels.settle();
-        it.labels.notes[0].label.edition
+        let label = fs::read_to_string(it.dir().join(".havre/label")).expect("it was written");
+        let number = label.split(' ').skip_while(|word| *word != "edition").nth(1);
+        number.expect("an edition").parse::<u64>().expect("a number")
     };
     let first = edition(&mut it);
     it.labels.turn();

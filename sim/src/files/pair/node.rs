@@ -1,17 +1,19 @@
-//! What a node keeps over a restart: its file system and its write-intent log.
+//! What a node keeps over a restart: its file system, its write-intent log and its label.
 
 use std::{
     io,
+    path::Path,
     sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
 };
 
-use havre_core::{config::module::ReplicatedConfig, rng::Rng};
+use havre_core::{config::module::ReplicatedConfig, replication::record::FileTime, rng::Rng};
 use havre_replication::files::{
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
     exclusions::ExcludedEntries,
     geometry::FileGeometry,
     intent_log::{IntentLog, IntentLogFile, IntentLogFiles},
+    labels::{LabelFile, LabelNotes},
 };
 
 use crate::files::fs::SimulatedFileSystem;
@@ -61,12 +63,14 @@ impl IntentLogFile for MemoryFile {
 pub(super) struct FileNode {
     pub(super) fs: SimulatedFileSystem,
     log: [MemoryFile; 2],
+    label: Vec<u8>,
+    notes: Vec<u8>,
 }
 
 impl FileNode {
     pub(super) fn new(clock: i64) -> Self {
         let log = [(); 2].map(|()| MemoryFile::of(vec![0; LOG_BLOCKS * LOG_BLOCK_BYTES]));
-        Self { fs: SimulatedFileSystem::new(clock), log }
+        Self { fs: SimulatedFileSystem::new(clock), log, label: Vec::new(), notes: Vec::new() }
     }
 
     fn fork_log(&self) -> [MemoryFile; 2] {
@@ -74,11 +78,28 @@ impl FileNode {
     }
 
     pub(super) fn fork(&self) -> Self {
-        Self { fs: self.fs.fork(), log: self.fork_log() }
+        Self { fs: self.fs.fork(), log: self.fork_log(), ..self.clone() }
     }
 
     pub(super) fn after_power_cut(&self, rng: &mut Rng) -> Self {
-        Self { fs: self.fs.after_power_cut(rng), log: self.fork_log() }
+        Self { fs: self.fs.after_power_cut(rng), log: self.fork_log(), ..self.clone() }
+    }
+
+    /// Judges the label and writes its next edition, as each start does; a crash may come before the
+    /// note. Returns false if this copy counts as foreign, or a backup of it would not.
+    pub(super) fn renew_label(&mut self, rng: &mut Rng) -> bool {
+        let (directory, backup) = (Path::new("/data"), self.label.clone());
+        let file = LabelFile { content: &backup, inode: 1 };
+        let mut notes = LabelNotes::decode(&self.notes);
+        let is_own = !notes.judge(directory, Some(file)).is_foreign();
+        notes.begin(directory, file, false, rng);
+        let edition = notes.next_edition(FileTime { seconds: 0, nanoseconds: 0 }, false);
+        self.label = edition.labels.concat();
+        if rng.next_u64().is_multiple_of(4) {
+            return is_own;
+        }
+        self.notes = edition.notes;
+        is_own && LabelNotes::decode(&self.notes).judge(directory, Some(file)).is_foreign()
     }
 
     pub(super) fn places(&self) -> ReplicatedDirectories {

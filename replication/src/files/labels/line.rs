@@ -1,10 +1,6 @@
 //! Labels and notes as text of one length: overwritten in place, within one sector.
 
-use std::{
-    fs::File,
-    os::unix::{ffi::OsStrExt as _, fs::FileExt as _},
-    path::Path,
-};
+use std::path::Path;
 
 use havre_core::replication::{
     label::{CopyLabel, NotedLabel},
@@ -12,7 +8,7 @@ use havre_core::replication::{
 };
 
 /// Length of a line, with its end.
-pub(super) const LINE_BYTES: usize = 256;
+pub const LINE_BYTES: usize = 256;
 const LABEL: &str = "havre-label 1";
 const NOTE: &str = "havre-note 1";
 
@@ -38,10 +34,8 @@ pub(super) fn encode(label: CopyLabel) -> Vec<u8> {
 }
 
 /// `None`: the label is missing or damaged.
-pub(super) fn read(file: &File) -> Option<CopyLabel> {
-    let mut bytes = [0; LINE_BYTES];
-    file.read_exact_at(&mut bytes, 0).ok()?;
-    let mut words = words(&bytes, LABEL)?;
+pub(super) fn decode(bytes: &[u8]) -> Option<CopyLabel> {
+    let mut words = words(bytes, LABEL)?;
     let copy = u64::from_str_radix(words.nth(1)?, 16).ok()?;
     let edition = words.nth(1)?.parse().ok()?;
     Some(CopyLabel { copy, edition })
@@ -110,5 +104,5 @@ fn short(bytes: &[u8]) -> u64 {
 }
 
 pub(super) fn digest(path: &Path) -> u64 {
-    short(path.as_os_str().as_bytes())
+    short(path.as_os_str().as_encoded_bytes())
 }
