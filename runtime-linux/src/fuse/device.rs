@@ -13,6 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use havre_runtime::volume::syncfs_is_barrier;
 use rustix::{
     fs::{Mode, OFlags, StatVfsMountFlags},
     io::Errno,
@@ -216,6 +217,17 @@ pub(super) fn request_timeouts() -> Vec<String> {
         })
     });
     said.collect()
+}
+
+/// A warning if this machine could pass `syncfs` on, but not to the mount that an earlier daemon
+/// has made over `directory`.
+pub(super) fn lacks_syncfs(directory: &Path) -> Option<String> {
+    let mounted = mounted_at(directory).ok()??;
+    (mounted.kind == PLAIN_KIND && syncfs_is_barrier()).then(|| {
+        "`sync` and syncfs(2) do not make data safe here, because the directory was mounted without \
+         a loop device; switch the module over, or stop and start it"
+            .to_owned()
+    })
 }
 
 /// Whether a mount of this type serves a replicated directory.

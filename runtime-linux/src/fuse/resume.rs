@@ -8,7 +8,7 @@ use super::{
     FuseSession, MountOptions, SessionDescriptors,
     abi::{RequestHeader, op},
     arena::InodeTable,
-    device::{FuseDevice, Received},
+    device::{self, FuseDevice, Received},
     tree::InodeTree,
 };
 
@@ -32,6 +32,7 @@ impl FuseSession {
         tree.restore(nodes, names, orphans)?;
         let mut session =
             Self::assemble(directory, FuseDevice::adopt(parts.device)?, tree, options);
+        session.files.warnings.extend(device::lacks_syncfs(directory));
         session.take_interrupts();
         session.files.device.request_resend()?;
         Ok(session)
