@@ -5,7 +5,8 @@
 use std::{collections::BTreeMap, io, ops::Range};
 
 use havre_core::replication::record::{
-    AccessRights, AttributeTarget, FileId, FileTime, Location, RenameMode, ReplicatedChange,
+    AccessRights, AllocateMode, AttributeTarget, FileId, FileTime, Location, NodeKind, RenameMode,
+    ReplicatedChange,
 };
 use havre_replication::{
     files::{
@@ -161,6 +162,9 @@ impl SimulatedApplication {
         let (range, payload) = match change {
             ReplicatedChange::Write { offset, .. } => (Some(offset..offset + 1), vec![self.count]),
             ReplicatedChange::Truncate { size, .. } => (Some(size..u64::MAX), Vec::new()),
+            ReplicatedChange::Allocate { offset, len, .. } => {
+                (Some(offset..offset + len), Vec::new())
+            }
             _ => (None, Vec::new()),
         };
         let (last_name_of, unlinked) = match &change {
@@ -197,6 +201,14 @@ impl SimulatedApplication {
                     Change::Create { location, id: self.new_id(), access: access(0o644) }
                 }
                 PathAction::Mkdir => Change::MakeDirectory { location, access: access(0o700) },
+                PathAction::Mkfifo => {
+                    Change::MakeNode { location, kind: NodeKind::Fifo, access: access(0o600) }
+                }
+                PathAction::Tmpfile => Change::Temporary {
+                    directory: location.split()?.0,
+                    id: self.new_id(),
+                    access: access(0o600),
+                },
                 PathAction::Symlink => Change::Symlink {
                     location,
                     target: vec![b'a' + self.count % 26],
@@ -227,6 +239,19 @@ impl SimulatedApplication {
                 };
                 Change::SetXattr { target, name: name.to_vec(), value }
             }
+            (PathAction::RemoveAcl, InodeKind::File | InodeKind::Directory) => {
+                let name = if kind == InodeKind::File { ACCESS_ACL } else { DEFAULT_ACL };
+                Change::RemoveXattr { target, name: name.to_vec() }
+            }
+            (PathAction::Chmod, _) if kind != InodeKind::Symlink => {
+                Change::SetMode { target, mode: 0o700 | u16::from(self.count % 0o100) }
+            }
+            (PathAction::Punch, InodeKind::File) => {
+                Change::Allocate { id, mode: AllocateMode::PunchHole, offset: 3, len: 6 }
+            }
+            (PathAction::Zero, InodeKind::File) => {
+                Change::Allocate { id, mode: AllocateMode::ZeroRange, offset: 7, len: 10 }
+            }
             (PathAction::Open, InodeKind::File) if !is_open => {
                 self.open = Some(id);
                 Change::Sync { target: Some(target) }
@@ -250,7 +275,8 @@ impl SimulatedApplication {
         };
         match action {
             PairAction::Link if there.is_none() => {
-                self.status(moved).filter(|it| it.kind != InodeKind::Directory && it.links > 0)?;
+                // The file system refuses a file that has lost its last name.
+                self.status(moved).filter(|it| it.kind != InodeKind::Directory)?;
                 let change = match self.location(moved) {
                     Some(from) => ReplicatedChange::Link { from, to },
                     None => ReplicatedChange::LinkOpen { id: moved, location: to },
@@ -279,6 +305,18 @@ impl SimulatedApplication {
                 subject?.set_len(*size)?;
                 touched = Some(*id);
             }
+            Change::Allocate { id, mode, offset, len } => {
+                subject?.allocate(*mode, *offset..offset + len)?;
+                touched = Some(*id);
+            }
+            Change::SetMode { mode, .. } => subject?.set_mode(ITSELF, *mode)?,
+            Change::RemoveXattr { name, .. } => subject?.remove_xattr(ITSELF, name)?,
+            Change::Temporary { directory, id, .. } => {
+                let handle = self.places.open(directory, OpenFor::Entries)?.create_unnamed()?;
+                self.ids.insert(handle.status(ITSELF)?.identity.birth_ns, *id);
+                self.files.insert(*id, KnownFile { handle, names: Vec::new() });
+                (self.open, touched) = (Some(*id), Some(*id));
+            }
             Change::SetOwner { uid, gid, .. } => subject?.set_owner(ITSELF, *uid, *gid)?,
             Change::SetXattr { name, value, .. } => subject?.set_xattr(ITSELF, name, value)?,
             Change::Create { location, id, access } => {
@@ -304,6 +342,7 @@ impl SimulatedApplication {
         match change {
             Change::MakeDirectory { .. } => dir.make(&name, NewEntry::Directory)?,
             Change::Symlink { target, .. } => dir.make(&name, NewEntry::Symlink(target))?,
+            Change::MakeNode { .. } => dir.make(&name, NewEntry::Node(InodeKind::Fifo, 0))?,
             Change::Unlink { .. } => dir.unlink(&name)?,
             Change::RemoveDirectory { .. } => dir.remove_directory(&name)?,
             Change::Rename { to, mode, .. } => {

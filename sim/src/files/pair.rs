@@ -216,6 +216,10 @@ impl FilePair {
             }
             PairEvent::Reconnect => {}
             PairEvent::Away => self.primary.go_on_alone(),
+            PairEvent::Quarantine => {
+                self.primary.go_on_alone();
+                self.secondary.quarantines = true;
+            }
             PairEvent::Checkpoint => {
                 for _ in 0..3 {
                     self.primary.wait_for_checkpoint();

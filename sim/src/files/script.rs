@@ -26,6 +26,16 @@ pub enum PathAction {
     Acl,
     /// Keeps the file open, for the path [`OPEN`].
     Open,
+    Chmod,
+    /// Removes what [`Self::Acl`] sets.
+    RemoveAcl,
+    Mkfifo,
+    /// Opens a new file without a name in the directory of the path, as [`OPEN`].
+    Tmpfile,
+    /// Makes a hole of the bytes 3 to 8.
+    Punch,
+    /// Fills the bytes 7 to 16 with zeros, which may make the file longer.
+    Zero,
 }
 
 /// The path that stands for the file which was opened last, whatever its names are by now.
@@ -56,6 +66,8 @@ pub enum PairEvent {
     Failover,
     /// The secondary's disk refuses one of its next changes.
     DiskError,
+    /// The secondary leaves, and its next resync quarantines what it would change.
+    Quarantine,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,12 +93,21 @@ pub(super) const PATH_ACTIONS: [(&str, PathAction); 7] = [
     ("acl", PathAction::Acl),
     ("open", PathAction::Open),
 ];
+/// Enumeration leaves these out.
+pub(super) const RARE_ACTIONS: [(&str, PathAction); 6] = [
+    ("chmod", PathAction::Chmod),
+    ("remove-acl", PathAction::RemoveAcl),
+    ("mkfifo", PathAction::Mkfifo),
+    ("tmpfile", PathAction::Tmpfile),
+    ("punch", PathAction::Punch),
+    ("zero", PathAction::Zero),
+];
 pub(super) const PAIR_ACTIONS: [(&str, PairAction); 3] = [
     ("rename", PairAction::Rename),
     ("exchange", PairAction::Exchange),
     ("link", PairAction::Link),
 ];
-pub(super) const EVENTS: [(&str, PairEvent); 9] = [
+pub(super) const EVENTS: [(&str, PairEvent); 10] = [
     ("cut", PairEvent::Cut),
     ("reconnect", PairEvent::Reconnect),
     ("away", PairEvent::Away),
@@ -96,6 +117,7 @@ pub(super) const EVENTS: [(&str, PairEvent); 9] = [
     ("power-cut-of-secondary", PairEvent::PowerCutOfSecondary),
     ("failover", PairEvent::Failover),
     ("disk-error", PairEvent::DiskError),
+    ("quarantine", PairEvent::Quarantine),
 ];
 
 fn word<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
@@ -111,7 +133,9 @@ impl fmt::Display for FileStep {
         match self {
             Self::On(PathAction::Write(offset), path) => write!(f, "write {path} {offset}"),
             Self::On(PathAction::Truncate(size), path) => write!(f, "truncate {path} {size}"),
-            Self::On(action, path) => write!(f, "{} {path}", word(&PATH_ACTIONS, action)),
+            Self::On(action, path) => {
+                write!(f, "{} {path}", word(&[&PATH_ACTIONS[..], &RARE_ACTIONS].concat(), action))
+            }
             Self::Between(action, from, to) => {
                 write!(f, "{} {from} {to}", word(&PAIR_ACTIONS, action))
             }
@@ -139,7 +163,9 @@ impl FileStep {
             ["resync", steps] => Self::Resync(steps.parse().ok()?),
             ["damage", path] => Self::Damage(path.into()),
             [word] => Self::Event(value(&EVENTS, word)?),
-            [word, path] => Self::On(value(&PATH_ACTIONS, word)?, path.into()),
+            [word, path] => {
+                Self::On(value(&[&PATH_ACTIONS[..], &RARE_ACTIONS].concat(), word)?, path.into())
+            }
             [word, from, to] => Self::Between(value(&PAIR_ACTIONS, word)?, from.into(), to.into()),
             _ => return None,
         })

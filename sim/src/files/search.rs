@@ -6,7 +6,7 @@ use super::{
     FileFault, FileRunOptions, run,
     script::{
         EVENTS, FileScript, FileStep, OPEN, PAIR_ACTIONS, PATH_ACTIONS, PairAction, PairEvent,
-        PathAction,
+        PathAction, RARE_ACTIONS,
     },
 };
 
@@ -197,6 +197,7 @@ pub fn drawn(seed: u64) -> FileScript {
             4 if below(4) == 0 => FileStep::Damage(path),
             4 => FileStep::On(PathAction::Truncate(below(16) as u64), subject),
             5..=7 => FileStep::On(PathAction::Write(below(16) as u64), subject),
+            12 if seed % 2 == 1 => FileStep::On(RARE_ACTIONS[below(RARE_ACTIONS.len())].1, subject),
             8..=12 => FileStep::On(PATH_ACTIONS[below(PATH_ACTIONS.len())].1, subject),
             _ => FileStep::Between(PAIR_ACTIONS[below(PAIR_ACTIONS.len())].1, subject, other),
         }

@@ -12,7 +12,11 @@ use havre_core::{
 use havre_replication::{
     driver::{TargetDriver, TargetDriverState, TargetLink},
     files::{
-        apply::ChangeApplier, links::under_other_names, resync::ResyncTarget, target::FileTarget,
+        apply::ChangeApplier,
+        links::under_other_names,
+        quarantine::{FileQuarantine, ReplicatedFiles},
+        resync::ResyncTarget,
+        target::FileTarget,
     },
     verify::{CopyDifference, repair::prepare_repair},
 };
@@ -30,6 +34,8 @@ pub(super) struct Secondary {
     /// The version of the stream that it speaks.
     protocol: u16,
     messages: Vec<ToSource>,
+    /// Whether resyncs quarantine what they change, until one has ended.
+    pub(super) quarantines: bool,
 }
 
 fn new_state(now: Instant) -> TargetDriverState {
@@ -44,7 +50,15 @@ impl Secondary {
         let files =
             FileTarget::new(node.dirty_set(), ChangeApplier::new(node.places(), usize::MAX));
         let now = Instant::ZERO;
-        Self { node, state: new_state(now), files, now, protocol: 0, messages: Vec::new() }
+        Self {
+            node,
+            state: new_state(now),
+            files,
+            now,
+            protocol: 0,
+            messages: Vec::new(),
+            quarantines: false,
+        }
     }
 
     pub(super) fn damaged(&mut self, item: MarkedItem) {
@@ -129,7 +143,9 @@ impl TargetDriver for Secondary {
 
     fn begin_stream(&mut self) {
         self.files.applier.unbind_all();
-        self.files.resync = ResyncTarget::new(None, 0, self.protocol);
+        let quarantine =
+            || FileQuarantine::new("test", [0].into(), ReplicatedFiles::new(&[], None));
+        self.files.resync = ResyncTarget::new(self.quarantines.then(quarantine), 0, self.protocol);
         let items: Vec<_> = self.files.dirty.items().cloned().collect();
         let found = under_other_names(self.files.applier.places(), &items);
         self.files.mark_other_names(found);
@@ -160,6 +176,7 @@ impl TargetDriver for Secondary {
     fn observe(&mut self, event: &VolumeNews) {
         if let VolumeNews::CaughtUp { .. } = event {
             self.files.dirty.resync_ended();
+            self.quarantines = false;
         }
     }
 }
