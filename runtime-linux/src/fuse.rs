@@ -41,6 +41,7 @@ mod names;
 mod notices;
 mod options;
 mod order;
+mod outdated;
 mod own_process;
 mod perform;
 mod prepare;
@@ -66,7 +67,7 @@ use havre_core::{
 use havre_replication::files::exclusions::ExcludedEntries;
 use rustix::{fs::Statx, io::Errno};
 
-pub(crate) use self::device::pin_namespace;
+pub(crate) use self::device::{pin_namespace, resolved};
 use self::{
     abi::{IN_HEADER_BYTES, ROOT, ReplyEncoder, RequestHeader, RequestReader, WRITE_IN_BYTES, op},
     action::{FileAction, FileRange},

@@ -110,6 +110,12 @@ impl FileSource {
         self.encoder.cross(ticket, changes, &self.places);
     }
 
+    /// Another process has changed the copy, so what is known of its names may be wrong.
+    pub fn changed_by_others(&mut self) {
+        self.links = LinkIndex::default();
+        self.places.forget_parents();
+    }
+
     /// The application has closed a file for the last time.
     pub fn closed(&mut self, id: FileId) {
         self.selection.closed(id);

@@ -126,6 +126,8 @@ pub(super) const FOPEN_PARALLEL_DIRECT_WRITES: u32 = 1 << 6;
 pub(super) const FOPEN_KEEP_CACHE: u32 = 1 << 1;
 /// Notification: what is known of a node is out of date.
 pub(super) const NOTIFY_INVAL_INODE: i32 = 2;
+/// Makes the kernel forget a name.
+pub(super) const NOTIFY_INVAL_ENTRY: i32 = 3;
 /// Notification: send every unanswered request again.
 pub(super) const NOTIFY_RESEND: i32 = 7;
 

@@ -22,7 +22,8 @@ use rustix::{
 
 use super::{
     abi::{
-        NOTIFY_INVAL_INODE, NOTIFY_RESEND, OUT_HEADER_BYTES, ReplyEncoder as _, UNIQUE_INTERRUPT,
+        NOTIFY_INVAL_ENTRY, NOTIFY_INVAL_INODE, NOTIFY_RESEND, OUT_HEADER_BYTES, ReplyEncoder as _,
+        UNIQUE_INTERRUPT,
     },
     loop_device, selinux,
 };
@@ -172,6 +173,18 @@ impl FuseDevice {
         self.expire(node, offset, len)
     }
 
+    /// Makes the kernel look a name up again. If it `stays`, the kernel keeps the entry meanwhile.
+    /// Waits for requests about the directory, so another thread must serve them.
+    pub(super) fn expire_name(&self, parent: u64, name: &[u8], stays: bool) -> Result<(), Errno> {
+        let mut body = Vec::with_capacity(17 + name.len());
+        body.put64(parent);
+        body.put32(name.len() as u32);
+        // `FUSE_EXPIRE_ONLY`.
+        body.put32(u32::from(stays));
+        body.extend(name.iter().chain(&[0]));
+        self.send(NOTIFY_INVAL_ENTRY, 0, &body)
+    }
+
     fn expire(&self, node: u64, offset: u64, len: u64) -> Result<(), Errno> {
         let mut body = Vec::with_capacity(24);
         body.put64(node);
@@ -261,7 +274,7 @@ pub fn unmount(directory: &Path) -> Result<(), Errno> {
 
 /// The path without symbolic links, as the kernel lists it. The mount itself is not touched: nobody
 /// may be serving it, or the caller may be.
-fn resolved(directory: &Path) -> PathBuf {
+pub(crate) fn resolved(directory: &Path) -> PathBuf {
     let mut path = directory.to_owned();
     for _ in 0..LINKS_MAX {
         let Ok(to) = fs::read_link(&path) else { break };

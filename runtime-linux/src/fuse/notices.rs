@@ -38,6 +38,10 @@ pub(super) enum Notice {
     AnswerWrite { unique: u64, written: u32, stale: InodeRange },
     /// Drops bytes from the kernel's cache that could not be written: no copy has them.
     Refused { stale: InodeRange },
+    /// Another process has changed this node beneath the mount.
+    Outdated { node: u64 },
+    /// Another process has changed what this name leads to.
+    OutdatedName { parent: u64, name: Box<[u8]>, stays: bool },
     /// The file takes more or less space on the disk than the kernel was told.
     Grown { node: u64 },
     /// Frees the space of a file that nobody will use again; the holder may still have it open.
@@ -83,6 +87,15 @@ fn tell(device: &FuseDevice, notices: &Receiver<Notice>) {
             | Notice::Refused { stale: (node, bytes) } => {
                 own_process::run(&device.descriptors(), || {
                     device.expire_content(*node, bytes.start, bytes.end - bytes.start)
+                })
+            }
+            // A length of 0 stands for all bytes.
+            Notice::Outdated { node } => {
+                own_process::run(&device.descriptors(), || device.expire_content(*node, 0, 0))
+            }
+            Notice::OutdatedName { parent, name, stays } => {
+                own_process::run(&device.descriptors(), || {
+                    device.expire_name(*parent, name, *stays)
                 })
             }
             Notice::Grown { node } => device.expire_attributes(*node),

@@ -330,8 +330,8 @@ impl ServedFiles {
         if new.kill && new.size.is_some() {
             self.kill_set_id(operation, node)?;
         }
-        if new.size.is_some() || new.uid.is_some() || new.gid.is_some() {
-            // Each of these takes file capabilities away.
+        let takes_capability = new.size.is_some() || new.uid.is_some() || new.gid.is_some();
+        if takes_capability && self.tree.kind(node) != Ok(super::tree::DIRECTORY) {
             self.tree.has_no_capability(node);
         }
         let about = self.stat(node)?;

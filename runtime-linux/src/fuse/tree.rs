@@ -16,7 +16,7 @@ mod times;
 mod traits;
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     os::fd::{AsFd as _, BorrowedFd, OwnedFd},
     sync::Arc,
 };
@@ -373,6 +373,14 @@ impl InodeTree {
         }
         self.let_go(number)?;
         self.let_go(parent)
+    }
+
+    /// Each known entry that has one of these names: its node, its directory and the name.
+    pub(super) fn named(&self, names: &BTreeSet<&[u8]>) -> Vec<(u64, u64, Box<[u8]>)> {
+        let all =
+            self.nodes.iter().flat_map(|(at, node)| node.names.iter().map(move |it| (at, it)));
+        let found = all.filter(|(_, known)| names.contains(&*known.name));
+        found.map(|(number, known)| (*number, known.parent, known.name.clone())).collect()
     }
 
     /// Whether this is the only name by which a node that the kernel may use is known.

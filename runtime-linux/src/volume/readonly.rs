@@ -17,7 +17,7 @@ use rustix::{
 use super::{
     elsewhere,
     restrict::restrict,
-    ways::{FileSystemPlace, mounts, resolved},
+    ways::{FileSystemPlace, MountEntry, mounts, resolved},
 };
 
 /// Covers taken away at most: more than a restart can leave.
@@ -56,11 +56,20 @@ fn is_covered(directory: &Path) -> io::Result<bool> {
     let at = resolved(directory);
     let table = mounts(Path::new("/proc/self"))?;
     let Some(top) = table.iter().rfind(|mount| mount.point == at) else { return Ok(false) };
-    let beneath = table.iter().find(|mount| mount.id == top.parent);
-    let same = beneath.is_some_and(|beneath| {
-        FileSystemPlace::under(beneath, &at) == FileSystemPlace::under(top, &at)
-    });
-    Ok(top.read_only && top.is_writable_inside && same)
+    Ok(is_cover(top, &table) && top.is_writable_inside)
+}
+
+/// Whether it is certain that no cover lies over `directory`, not even beneath other mounts.
+pub(super) fn lacks_cover(directory: &Path) -> bool {
+    let at = resolved(directory);
+    mounts(Path::new("/proc/self"))
+        .is_ok_and(|table| !table.iter().any(|mount| mount.point == at && is_cover(mount, &table)))
+}
+
+fn is_cover(mount: &MountEntry, table: &[MountEntry]) -> bool {
+    let shown = |by: &MountEntry| FileSystemPlace::under(by, &mount.point);
+    let beneath = table.iter().find(|other| other.id == mount.parent);
+    mount.read_only && beneath.is_some_and(|beneath| shown(beneath) == shown(mount))
 }
 
 #[cfg(test)]

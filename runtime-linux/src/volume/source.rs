@@ -7,7 +7,7 @@
 //! helper threads. Shipping is in `source/shipping.rs`, the target's connection in
 //! `source/peer.rs`, copying in `source/copying.rs`.
 
-use std::{collections::HashMap, fs::File, os::fd::BorrowedFd, path::PathBuf, sync::Arc};
+use std::{collections::HashMap, os::fd::BorrowedFd, path::PathBuf, sync::Arc};
 
 use havre_core::{
     config::module::WriteMode,
@@ -116,8 +116,7 @@ pub(super) struct SourceDataPath {
     /// When noted modification times are set next; `None`: nothing has happened since the last
     /// time.
     settle_at: Option<Instant>,
-    /// The kernel's list of mounts, which tells when it changes.
-    mounts: Option<File>,
+    settings: VolumeSettings,
     /// Mounts that are gone, by their position.
     gone: Vec<usize>,
 }
@@ -172,7 +171,7 @@ impl SourceDataPath {
                     peer: TargetConnection::new(settings.link()),
                     cork: StreamCork::default(),
                     settle_at: Some(clock::now() + SETTLE_PERIOD),
-                    mounts: File::open("/proc/self/mountinfo").ok(),
+                    settings: settings.clone(),
                     gone: Vec::new(),
                 }
                 .look_for_strangers())

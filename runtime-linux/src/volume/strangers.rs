@@ -3,7 +3,7 @@
 //! ```text
 //!   every other way to the directory is covered ([`elsewhere`])
 //!      └ who has something open beneath since before? ([`users`])     nobody: that was all
-//!           └ their mounts are watched ([`watch`]), their shared mappings looked at
+//!           └ their changes are watched ([`watch`]), and the files that they can map
 //!                └ a write: its place is reported, and nobody calls the two copies equal
 //!                   until all have been quiet for a while; then they are compared there
 //! ```
@@ -39,7 +39,7 @@ use super::{
     settings::VolumeSettings,
     unseen::{before_now, changed_since},
     users::{self, ForeignProcess, OwnProcesses},
-    watch::{MountWatch, WatchedWrite},
+    watch::{MountWatch, NameWatch, WatchedWrite},
     ways::{AccessPath, FileSystemPlace, mount_of},
 };
 use crate::{holder::HolderClient, waker::Waker};
@@ -65,6 +65,8 @@ pub(super) enum ForeignWriterReport {
     /// These parts may have been changed by a stranger.
     Written {
         items: Vec<MarkedItem>,
+        /// The entries that were changed, as far as they are known.
+        places: Vec<Location>,
         /// By whom, and what to do.
         reason: String,
     },
@@ -179,6 +181,7 @@ struct ForeignWriterSearch {
     bare: Vec<UncoveredPath>,
     /// `None`: files are compared with their [`Stamp`] instead.
     watch: Option<MountWatch>,
+    names: Option<NameWatch>,
     /// Where watched mounts lead.
     ways: Vec<(usize, AccessPath)>,
     stamps: BTreeMap<FileAt, Stamp>,
@@ -198,6 +201,8 @@ struct ForeignWriterSearch {
 #[derive(Debug, Default)]
 struct ObservedWrites {
     files: BTreeSet<FileAt>,
+    /// Those of `files` that are directories under a new name.
+    trees: BTreeSet<FileAt>,
     by: BTreeSet<u32>,
 }
 
@@ -224,6 +229,7 @@ impl ForeignWriterSearch {
             users: Vec::new(),
             bare: Vec::new(),
             watch: None,
+            names: None,
             ways: Vec::new(),
             stamps: BTreeMap::new(),
             busy: None,
@@ -252,6 +258,10 @@ impl ForeignWriterSearch {
             // A process that has ended may have left children.
             strangers = self.look();
         }
+        let last = self.written();
+        self.tell(&last);
+        // The watch costs time at each change of the data path.
+        self.names = None;
         while self.is_busy() {
             self.present();
             if self.halt.rest(PERIOD) {
@@ -285,7 +295,8 @@ impl ForeignWriterSearch {
         let items = changed_since(&self.places, self.begun, go_on).unwrap_or_default();
         if !items.is_empty() {
             let reason = "others could write to this copy when it was taken into use".to_owned();
-            self.say(ForeignWriterReport::Written { items, reason });
+            let places = items.iter().map(|item| item.place().clone()).collect();
+            self.say(ForeignWriterReport::Written { items, places, reason });
         }
     }
 
@@ -295,13 +306,19 @@ impl ForeignWriterSearch {
         if self.users.is_empty() && self.bare.is_empty() {
             return false;
         }
+        if self.names.is_none() {
+            let explain = |error: &io::Error| {
+                tracing::warn!(%error, "renames and removals past the replication are not noticed");
+            };
+            self.names = NameWatch::new(&self.places).inspect_err(explain).ok();
+        }
         if let Err(error) = self.arm() {
             tracing::warn!(%error, "strangers' writes are known by the files' times only");
             self.watch = None;
         }
         // What they have open may have been written to before it was watched.
         let open = self.users.iter().flat_map(|user| user.files.iter().chain(&user.mapped));
-        let open = ObservedWrites { files: open.cloned().collect(), by: BTreeSet::new() };
+        let open = ObservedWrites { files: open.cloned().collect(), ..ObservedWrites::default() };
         self.modified(&mut ObservedWrites::default());
         self.tell(&open);
         true
@@ -360,17 +377,29 @@ impl ForeignWriterSearch {
         false
     }
 
-    /// What was written through watched mounts.
+    /// What other processes have changed since the last call.
     fn written(&self) -> ObservedWrites {
         let mut writes = ObservedWrites::default();
-        let Some(watch) = &self.watch else { return writes };
-        let taken = watch.take(|written| {
-            if let Some(file) = self.file(&written) {
-                writes.files.insert(file);
-                writes.by.insert(written.pid);
-            }
+        let written = self.watch.iter().try_for_each(|watch| {
+            watch.take(|written| {
+                if let Some(file) = self.file(&written) {
+                    writes.files.insert(file);
+                    writes.by.insert(written.pid);
+                }
+            })
         });
-        if !matches!(taken, Ok(true)) {
+        let named = self.names.iter().try_for_each(|watch| {
+            for change in watch.take(&self.places, |pid| self.own.writes_as(pid))? {
+                let (number, path) = &change.place;
+                if !self.places.excludes(&location(*number, path)) {
+                    writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
+                    writes.files.insert(change.place);
+                    writes.by.insert(change.pid);
+                }
+            }
+            Ok(())
+        });
+        if written.and(named).is_err() {
             // The kernel has dropped events: anything may have been written.
             let everything = (0..self.directories.len()).map(|number| (number, PathBuf::new()));
             writes.files.extend(everything);
@@ -437,11 +466,14 @@ impl ForeignWriterSearch {
         let items = if writes.files.len() > FILES_MAX {
             self.places.tops().map(|directory| MarkedItem::Tree { directory }).collect()
         } else {
-            items(&writes.files)
+            let tree =
+                |(number, path): &FileAt| MarkedItem::Tree { directory: location(*number, path) };
+            items(&writes.files).into_iter().chain(writes.trees.iter().map(tree)).collect()
         };
+        let places = writes.files.iter().map(|(number, path)| location(*number, path)).collect();
         self.busy =
             Some(RecentWrites { reason: reason.clone(), by, until: Instant::now() + QUIET });
-        self.say(ForeignWriterReport::Written { items, reason });
+        self.say(ForeignWriterReport::Written { items, places, reason });
     }
 
     /// Says who is there, if that is news.
@@ -525,6 +557,7 @@ fn items(files: &BTreeSet<FileAt>) -> Vec<MarkedItem> {
     for (number, path) in files {
         let file = location(*number, path);
         if file.path.is_empty() {
+            items.insert(MarkedItem::Attributes { at: file.clone() });
             items.insert(MarkedItem::Tree { directory: file });
             continue;
         }

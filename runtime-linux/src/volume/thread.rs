@@ -4,6 +4,7 @@
 //! sleeps in `poll`.
 
 use std::{
+    fs::File,
     io,
     os::fd::AsFd as _,
     sync::{
@@ -126,7 +127,8 @@ pub fn start(
     let (own, probed) = (Arc::clone(&waker), Arc::clone(&directories));
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         let (roles, labels) = (DataPathRoles::default(), CopyLabels::of(&settings, &own));
-        VolumeThread { settings, waker: own, orders, news, roles, table: None, labels, probed }
+        let (table, mounts) = (None, File::open("/proc/self/mountinfo").ok());
+        VolumeThread { settings, waker: own, orders, news, roles, table, labels, probed, mounts }
             .run();
     })?;
     let thread = Some(thread);
@@ -151,6 +153,8 @@ struct VolumeThread {
     /// The dirty regions while there is no role, once they have been read.
     table: Option<DirtySet>,
     labels: CopyLabels,
+    /// The kernel's list of mounts, which tells when it changes.
+    mounts: Option<File>,
     probed: Arc<ProbedDirectories>,
 }
 
@@ -226,9 +230,11 @@ impl VolumeThread {
                 let mounts_changed = self.sleep();
                 if let DataPathRole::Source(source) = &mut self.roles.role {
                     source.woken();
-                    if mounts_changed {
-                        source.look_at_mounts();
-                    }
+                }
+                match &mut self.roles.role {
+                    DataPathRole::Source(source) if mounts_changed => source.look_at_mounts(),
+                    DataPathRole::Target(target) if mounts_changed => target.look_at_mounts(),
+                    _ => {}
                 }
             } else {
                 // Spinning must not keep other threads from the processor.
@@ -265,12 +271,10 @@ impl VolumeThread {
         let mut fds = vec![PollFd::from_borrowed_fd(self.waker.as_fd(), PollFlags::IN)];
         fds.extend(reading.into_iter().map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)));
         fds.extend(peers);
-        let mounts = match &self.roles.role {
-            DataPathRole::Source(source) => source.mounts(),
-            _ => None,
-        };
+        let mounts =
+            self.mounts.as_ref().filter(|_| !matches!(self.roles.role, DataPathRole::Idle));
         let others = fds.len();
-        fds.extend(mounts.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::PRI)));
+        fds.extend(mounts.map(|fd| PollFd::new(fd, PollFlags::PRI)));
         let span = match deadline {
             Instant::FAR_FUTURE => SLEEP_MAX,
             due => due.since(clock::now()).min(LOOK_PERIOD),

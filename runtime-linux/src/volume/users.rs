@@ -25,7 +25,7 @@ pub(super) struct ForeignProcess {
     unit: Option<String>,
     /// What it has open for writing: the number of the replicated directory, and the path there.
     pub(super) files: BTreeSet<(usize, PathBuf)>,
-    /// Shared mappings, which it can change without a system call.
+    /// Files that it has mapped or can map, and so can change without a system call.
     pub(super) mapped: BTreeSet<(usize, PathBuf)>,
     /// The mounts through which it writes, each with a link that leads to it.
     pub(super) through: Vec<(u64, PathBuf)>,
@@ -160,16 +160,15 @@ fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
         process,
     };
     for name in ["cwd", "root"] {
-        user.uses(&user.process.join(name), ways, |_| true);
+        user.uses(&user.process.join(name), ways, || OFlags::RDONLY);
     }
     for entry in fs::read_dir(user.process.join("fd")).into_iter().flatten().flatten() {
         let about = user.process.join("fdinfo").join(entry.file_name());
-        user.uses(&entry.path(), ways, |kind| {
+        user.uses(&entry.path(), ways, || {
             let about = fs::read_to_string(&about).unwrap_or_default();
             let flags = about.lines().find_map(|line| line.strip_prefix("flags:"));
             let flags = flags.and_then(|flags| u32::from_str_radix(flags.trim(), 8).ok());
-            let flags = OFlags::from_bits_retain(flags.unwrap_or(0));
-            kind == FileType::Directory || flags.intersects(OFlags::WRONLY | OFlags::RDWR)
+            OFlags::from_bits_retain(flags.unwrap_or(0))
         });
     }
     user.directories.extend(user.mapped.iter().map(|(number, _)| *number));
@@ -183,8 +182,8 @@ fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
 }
 
 impl ForeignProcess {
-    /// Takes note if the link leads beneath, to something with which it `can_write`.
-    fn uses(&mut self, link: &Path, ways: &AccessPaths, can_write: impl FnOnce(FileType) -> bool) {
+    /// Takes note if the link leads beneath, to a directory or to a file that is open for writing.
+    fn uses(&mut self, link: &Path, ways: &AccessPaths, flags: impl FnOnce() -> OFlags) {
         let Ok(to) = fs::read_link(link) else { return };
         // The text decides first, because looking at what is there may wait for a file system that
         // does not answer. A file that has lost its name is in no copy.
@@ -196,13 +195,16 @@ impl ForeignProcess {
         let Ok((mount, kind)) = mount_behind(link) else { return };
         let mut ways = ways.iter().filter(leads);
         let Some((number, way)) = ways.find(|(_, way)| way.mount == mount) else { return };
-        if !matches!(kind, FileType::Directory | FileType::RegularFile) || !can_write(kind) {
-            return;
+        match (kind, flags()) {
+            (FileType::Directory, _) => {}
+            (FileType::RegularFile, flags) if flags.intersects(OFlags::WRONLY | OFlags::RDWR) => {
+                let file = way.inside(&to).map(|path| (*number, path));
+                self.mapped.extend(file.clone().filter(|_| flags.contains(OFlags::RDWR)));
+                self.files.extend(file);
+            }
+            _ => return,
         }
         self.directories.insert(*number);
-        if kind == FileType::RegularFile {
-            self.files.extend(way.inside(&to).map(|path| (*number, path)));
-        }
         if self.through.iter().all(|(known, _)| *known != mount) {
             self.through.push((mount, link.to_owned()));
         }

@@ -1,21 +1,16 @@
 //! Notices when somebody else ends the mounts of a source.
 
-use std::{
-    fs::File,
-    os::fd::{AsFd as _, BorrowedFd},
-};
+use std::path::Path;
 
-use havre_core::{effect::VolumeNews, replication::intent::MarkId};
+use havre_core::effect::VolumeNews;
 
 use super::SourceDataPath;
-use crate::fuse;
+use crate::{
+    fuse,
+    volume::{target::duty, ways},
+};
 
 impl SourceDataPath {
-    /// To be polled for priority data: then [`look_at_mounts`](Self::look_at_mounts) is due.
-    pub(in crate::volume) fn mounts(&self) -> Option<BorrowedFd<'_>> {
-        self.mounts.as_ref().map(File::as_fd)
-    }
-
     /// Looks whether each directory is still covered: with `umount --lazy` open files are served
     /// on, and new ones are made beneath.
     pub(in crate::volume) fn look_at_mounts(&mut self) {
@@ -23,8 +18,20 @@ impl SourceDataPath {
             // The list may miss a line while others are taken out of it.
             if !self.gone.contains(&index) && self.lies_bare(index) && self.lies_bare(index) {
                 self.mount_ended(index);
+            } else if !self.gone.contains(&index) && self.is_read_only(index) {
+                self.gone.push(index);
+                let place = self.directories[index].display();
+                let error = format!("the mount over {place} was made read-only by another process");
+                self.state.reports.events.push(VolumeNews::Failed { error });
             }
         }
+    }
+
+    fn is_read_only(&self, index: usize) -> bool {
+        let at = fuse::resolved(&self.directories[index]);
+        let mounts = ways::mounts(Path::new("/proc/self")).unwrap_or_default();
+        let ours = mounts.iter().find(|it| it.point == at && fuse::is_replicated(&it.kind));
+        ours.is_some_and(|ours| ours.read_only || !ours.is_writable_inside)
     }
 
     fn lies_bare(&self, index: usize) -> bool {
@@ -37,10 +44,7 @@ impl SourceDataPath {
         self.gone.push(index);
         let place = self.directories[index].display();
         let error = if self.lies_bare(index) {
-            // Nobody can mark what is written there from now on.
-            if let Err(error) = self.files.dirty.persist(&[MarkId::EVERYTHING]) {
-                tracing::error!(%error, "what may differ cannot be noted");
-            }
+            duty::lay_bare(&self.settings, &self.directories[index], &mut self.files.dirty);
             format!(
                 "{place} was unmounted while it was replicated: leave its mount alone while the \
                  module runs"

@@ -21,7 +21,12 @@ impl SourceDataPath {
         while let Some(report) = self.strangers.report() {
             active = true;
             match report {
-                ForeignWriterReport::Written { items, reason } => {
+                ForeignWriterReport::Written { items, places, reason } => {
+                    for (session, root) in self.sessions.iter_mut().zip(0..=u8::MAX) {
+                        let here = places.iter().filter(|place| place.root == root);
+                        session.outdate(&here.map(|place| &place.path[..]).collect::<Vec<_>>());
+                    }
+                    self.files.changed_by_others();
                     let marks = items.into_iter().map(|item| self.files.dirty.id(item)).collect();
                     self.tell(SourceInput::Barred { reason: Some(reason.clone()) });
                     self.marked(marks, reason);

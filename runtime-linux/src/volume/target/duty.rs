@@ -6,13 +6,19 @@
 //! | the control loop says so: initial sync, forced primary, split brain | all |
 //! | a verification has found differences; files may have been renamed since | all |
 //! | the directory is new in the module, or one of its exclusions was removed | that one |
+//! | somebody unmounted it while it was replicated | that one |
 //! | its label shows that it holds another copy | that one |
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use havre_core::{
-    config::module::ReplicatedConfig, generation::Generation,
-    replication::quarantine::CopyReplacement, status::KeptAside,
+    config::module::ReplicatedConfig,
+    generation::Generation,
+    replication::{intent::MarkId, quarantine::CopyReplacement},
+    status::KeptAside,
 };
 use havre_replication::files::dirty_set::DirtySet;
 use havre_runtime::{
@@ -120,6 +126,18 @@ fn scope_before(
         // changed, though not how.
         Ok(_) if !table.is_rescoped() => now.to_vec(),
         _ => Vec::new(),
+    }
+}
+
+/// Somebody has unmounted a replicated directory, so anything may be written there unseen. The next
+/// resync compares everything, and quarantines there as in a directory that is new in the module.
+pub(in crate::volume) fn lay_bare(settings: &VolumeSettings, bare: &Path, table: &mut DirtySet) {
+    let records = QuarantineRecords::at(&settings.state_dir);
+    let mut replicated = scope_before(&records, table, &scopes(settings));
+    replicated.retain(|scope| scope.dir != bare);
+    let marked = table.persist(&[MarkId::EVERYTHING]).map_err(io::Error::other);
+    if let Err(error) = marked.and(records.write(SCOPE, &replicated)) {
+        tracing::error!(%error, "what may differ cannot be noted");
     }
 }
 

@@ -161,3 +161,106 @@ fn what_was_open_before_is_found_when_it_is_written_to_and_compared() {
     pair.assert_equal_at_the_end();
     drop(shells);
 }
+
+/// Lets the source's copy be compared after another process has changed it.
+fn resync_after_loss(pair: &mut Pair) {
+    pair.source.wait_lost();
+    pair.solo();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+}
+
+#[test]
+fn changes_of_names_and_attributes_past_the_mount_are_replicated_and_seen_by_the_application() {
+    need::root();
+    let mut pair = watchful();
+    fs::create_dir(pair.source.path("old")).expect("mkdir");
+    for name in ["old/open", "mode", "gone", "text"] {
+        write_synced(&pair.source.path(name), b"same\n");
+    }
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {}", pair.source.dir.display()));
+    begin(&mut pair);
+    let open = File::options().append(true).open(pair.source.path("old/open")).expect("open");
+    let read = |pair: &Pair, name| fs::read(pair.source.path(name)).ok();
+    assert!(["gone", "text"].iter().all(|name| read(&pair, name).is_some()));
+    assert_eq!(read(&pair, "link"), None);
+    for change in
+        ["mv old new", "chmod 600 mode", "rm gone", "ln -s mode link", "echo longer >text"]
+    {
+        shell.keep(change);
+        resync_after_loss(&mut pair);
+    }
+    until("the new content in the mount", || {
+        let seen = ["text", "link", "gone"].map(|name| read(&pair, name));
+        seen == [Some(b"longer\n".to_vec()), Some(b"same\n".to_vec()), None]
+    });
+    (&open).write_all(b"more\n").and_then(|()| open.sync_all()).expect("it is still served");
+    drop(open);
+    until("the write under the new name", || {
+        fs::read(pair.target.path("new/open")).is_ok_and(|found| found == b"same\nmore\n")
+    });
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn a_file_that_another_process_can_map_is_watched_before_it_is_mapped() {
+    need::root();
+    let mut pair = watchful();
+    write_synced(&pair.source.path("f"), b"old");
+    // This process counts as the daemon, so only the file's time can tell of its change.
+    let file = File::options().read(true).write(true).open(pair.source.path("f")).expect("open");
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("exec 5<>{}", pair.source.path("f").display()));
+    begin(&mut pair);
+    (&file).write_all(b"new").expect("write");
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new");
+}
+
+#[test]
+fn what_is_written_after_the_secondarys_directory_was_unmounted_is_quarantined() {
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    write_synced(&pair.source.path("f"), b"right");
+    until("the file", || fs::read(pair.target.path("f")).is_ok_and(|found| found == b"right"));
+    crate::fuse::unmount(&pair.target.dir).expect("unmount");
+    fs::write(pair.target.path("f"), b"other").expect("nothing covers it");
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"right");
+    let folders = fs::read_dir(pair.target.path(".havre/diverged")).expect("a quarantine");
+    let kept: Vec<_> = folders.flatten().flat_map(|it| fs::read(it.path().join("f"))).collect();
+    assert_eq!(kept, [b"other"]);
+}
+
+#[test]
+fn a_primary_whose_mount_is_made_read_only_fails() {
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    let flags = rustix::mount::MountFlags::BIND | rustix::mount::MountFlags::RDONLY;
+    rustix::mount::mount_remount(&pair.source.dir, flags, c"").expect("remount");
+    pair.source.wait(|news| {
+        matches!(news, VolumeNews::Failed { error } if error.contains("read-only")).then_some(())
+    });
+}
+
+#[test]
+fn a_hard_link_between_two_replicated_directories_is_named_and_never_in_sync() {
+    need::root();
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    let others = [(); 2].map(|()| tempdir().expect("tempdir"));
+    for (node, other) in [&mut pair.source, &mut pair.target].into_iter().zip(&others) {
+        let config = ReplicatedConfig { dir: other.path().into(), ..ReplicatedConfig::default() };
+        node.settings.rfs.directories.push(config);
+    }
+    write_synced(&pair.source.path("f"), b"both");
+    fs::hard_link(pair.source.path("f"), others[0].path().join("g")).expect("link");
+    pair.source.boot();
+    pair.serve();
+    pair.admit(true);
+    pair.follow();
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains("hard links between two replicated directories"), "{reason}");
+    drop(pair);
+}

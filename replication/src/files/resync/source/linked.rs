@@ -4,7 +4,10 @@
 //! name. Only then is anything written into it. The file is opened before the target is asked about
 //! it, so the content that follows is that file's, whatever happens to its names meanwhile.
 
-use std::collections::{BTreeSet, HashSet};
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    io,
+};
 
 use havre_core::replication::{
     item::{EntryKind, LISTING_BYTES, ListedEntry, MissingPart, ResyncStep, StepAnswer},
@@ -22,7 +25,7 @@ use crate::{
             scan::{encode_xattrs, entry_at},
         },
     },
-    fs::{EntryOf, ITSELF, InodeStatus, OpenFor, found},
+    fs::{EntryOf, FileIdentity, ITSELF, InodeStatus, OpenFor, found},
 };
 
 /// Files that are open, and about which questions are open, at once.
@@ -36,6 +39,8 @@ pub(super) struct KnownLinks {
     pub(super) index: LinkIndex,
     /// The files whose names the target has been told.
     told: HashSet<(u8, u64)>,
+    /// A name of each of those files, if the module has several directories.
+    first_names: HashMap<FileIdentity, Location>,
     /// The files that the present item has compared completely, under any name.
     pub(super) compared: HashSet<(u8, u64)>,
     /// The last change that those comparisons have certainly carried.
@@ -121,11 +126,33 @@ impl ResyncSource {
         let Some((entry, status, xattrs)) = described else {
             return self.gone(place, talk).map(|()| None);
         };
+        self.refuse_link_between_directories(place, &status)?;
         self.tell_names(place, &status, talk)?;
         let has_digest = matches!(entry.kind, EntryKind::File { digest: Some(_), .. });
         let step = ResyncStep::Link { at: place.clone(), identity: status.identity.inode, entry };
         let question = talk.ask_ahead_with(&step, xattrs)?;
         Ok(Some(AskedLink { question, file: file.map(CopiedFile::linked), has_digest }))
+    }
+
+    /// Each replicated directory is a mount of its own, and may be another file system on the
+    /// target. So a change by one of these names would never reach the other.
+    fn refuse_link_between_directories(
+        &mut self,
+        place: &Location,
+        status: &InodeStatus,
+    ) -> io::Result<()> {
+        if self.places.tops().nth(1).is_none() {
+            return Ok(());
+        }
+        let first = self.links.first_names.entry(status.identity).or_insert_with(|| place.clone());
+        let is_same = |there: InodeStatus| there.identity == status.identity;
+        if first.root == place.root || !self.places.status(first)?.is_some_and(is_same) {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "{first} and {place} are hard links between two replicated directories, which cannot \
+             be replicated: replace one of them with a copy"
+        )))
     }
 
     fn serve_link(
