@@ -69,7 +69,7 @@ use rustix::{fs::Statx, io::Errno};
 
 pub(crate) use self::device::{pin_namespace, resolved};
 use self::{
-    abi::{IN_HEADER_BYTES, ROOT, ReplyEncoder, RequestHeader, RequestReader, WRITE_IN_BYTES, op},
+    abi::{IN_HEADER_BYTES, ROOT, ReplyEncoder, RequestHeader, WRITE_IN_BYTES},
     action::{FileAction, FileRange},
     arena::InodeTable,
     buffers::ReceiveBuffers,
@@ -152,7 +152,7 @@ pub struct ServedFiles {
     room: SpaceWatch,
     /// Whether the kernel had no further request when it was last asked.
     lull: bool,
-    /// Set when writing has ended: only the process that empties the kernel's cache may still write.
+    /// Set when writing has ended: only the collector of the kernel's cache may still write.
     ending: Option<Arc<kept_back::CollectionProgress>>,
 }
 
@@ -382,34 +382,6 @@ impl FuseSession {
                 self.files.answer(header.unique, Err(error));
                 self.files.recycle(buffer);
             }
-        }
-    }
-
-    /// Whether a request must not overtake operations that have not been applied.
-    fn must_wait(&self, header: &RequestHeader, request: &[u8]) -> bool {
-        if self.files.unapplied.is_empty() {
-            return false;
-        }
-        if matches!(header.opcode, op::FORGET | op::BATCH_FORGET | op::INTERRUPT) {
-            return false;
-        }
-        if self.files.unapplied.moves_names() {
-            return true;
-        }
-        let mut reader = RequestReader::new(request.get(IN_HEADER_BYTES..).unwrap_or_default());
-        match header.opcode {
-            op::READ => {
-                let (Ok(_), Ok(offset), Ok(size)) = (reader.u64(), reader.u64(), reader.u32())
-                else {
-                    return false;
-                };
-                let end = offset.saturating_add(u64::from(size));
-                self.files.unapplied.touches(header.node, offset..end)
-            }
-            op::LSEEK | op::COPY_FILE_RANGE | op::COPY_FILE_RANGE_64 => {
-                self.files.unapplied.touches(header.node, 0..u64::MAX)
-            }
-            _ => false,
         }
     }
 }

@@ -38,8 +38,8 @@ const HEADING: &str = "havre-record 1 ";
 #[derive(Debug, Error)]
 pub enum StoreError {
     #[error(
-        "{}: another havre daemon uses this state directory; give each its own --state-dir. A killed \
-         daemon also keeps it for as long as it waits for a disk that hangs",
+        "{}: another havre daemon uses this state directory; give each its own --state-dir. A \
+         killed daemon also keeps it for as long as it waits for a disk that hangs",
         .0.display()
     )]
     InUse(PathBuf),

@@ -237,8 +237,8 @@ pub(super) fn request_timeouts() -> Vec<String> {
 pub(super) fn lacks_syncfs(directory: &Path) -> Option<String> {
     let mounted = mounted_at(directory).ok()??;
     (mounted.kind == PLAIN_KIND && syncfs_is_barrier()).then(|| {
-        "`sync` and syncfs(2) do not make data safe here, because the directory was mounted without \
-         a loop device; switch the module over, or stop and start it"
+        "`sync` and syncfs(2) do not make data safe here, because the directory was mounted \
+         without a loop device; switch the module over, or stop and start it"
             .to_owned()
     })
 }

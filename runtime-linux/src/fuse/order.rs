@@ -2,6 +2,11 @@
 
 use std::ops::Range;
 
+use super::{
+    FuseSession,
+    abi::{IN_HEADER_BYTES, RequestHeader, RequestReader, op},
+};
+
 use super::intercept::Operation;
 
 #[derive(Debug)]
@@ -48,5 +53,35 @@ impl UnappliedOperations {
         self.entries.iter().filter_map(|entry| entry.data.as_ref()).any(|(file, changed)| {
             *file == inode && changed.start < range.end && range.start < changed.end
         })
+    }
+}
+
+impl FuseSession {
+    /// Whether a request must not overtake operations that have not been applied.
+    pub(super) fn must_wait(&self, header: &RequestHeader, request: &[u8]) -> bool {
+        if self.files.unapplied.is_empty() {
+            return false;
+        }
+        if matches!(header.opcode, op::FORGET | op::BATCH_FORGET | op::INTERRUPT) {
+            return false;
+        }
+        if self.files.unapplied.moves_names() {
+            return true;
+        }
+        let mut reader = RequestReader::new(request.get(IN_HEADER_BYTES..).unwrap_or_default());
+        match header.opcode {
+            op::READ => {
+                let (Ok(_), Ok(offset), Ok(size)) = (reader.u64(), reader.u64(), reader.u32())
+                else {
+                    return false;
+                };
+                let end = offset.saturating_add(u64::from(size));
+                self.files.unapplied.touches(header.node, offset..end)
+            }
+            op::LSEEK | op::COPY_FILE_RANGE | op::COPY_FILE_RANGE_64 => {
+                self.files.unapplied.touches(header.node, 0..u64::MAX)
+            }
+            _ => false,
+        }
     }
 }

@@ -13,7 +13,8 @@ use super::{
 };
 
 impl FuseSession {
-    /// Takes over the session over `directory`, whose process died, and has its unanswered requests sent again.
+    /// Takes over the session over `directory`, whose process died, and has its unanswered requests
+    /// sent again.
     ///
     /// `orphans` are the descriptors that a [`DescriptorKeeper`](super::DescriptorKeeper) was told
     /// to keep.

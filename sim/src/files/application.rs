@@ -192,32 +192,10 @@ impl SimulatedApplication {
         location: Location,
     ) -> Option<(ReplicatedChange, Option<FileId>)> {
         use ReplicatedChange as Change;
-        let access = |mode| AccessRights { mode, uid: 0, gid: 0 };
         let is_open = location.path == OPEN.as_bytes();
         let Some(id) = self.look_up(&location) else {
             self.name(&location).ok().filter(|_| !is_open)?;
-            let change = match action {
-                PathAction::Create => {
-                    Change::Create { location, id: self.new_id(), access: access(0o644) }
-                }
-                PathAction::Mkdir => Change::MakeDirectory { location, access: access(0o700) },
-                PathAction::Mkfifo => {
-                    Change::MakeNode { location, kind: NodeKind::Fifo, access: access(0o600) }
-                }
-                PathAction::Tmpfile => Change::Temporary {
-                    directory: location.split()?.0,
-                    id: self.new_id(),
-                    access: access(0o600),
-                },
-                PathAction::Symlink => Change::Symlink {
-                    location,
-                    target: vec![b'a' + self.count % 26],
-                    uid: 0,
-                    gid: 0,
-                },
-                _ => return None,
-            };
-            return Some((change, None));
+            return Some((self.creation(action, location)?, None));
         };
         let (kind, target) = (self.status(id)?.kind, self.target(id));
         let change = match (action, kind) {
@@ -259,6 +237,31 @@ impl SimulatedApplication {
             _ => return None,
         };
         Some((change, Some(id)))
+    }
+
+    /// What an action makes of a path that does not exist.
+    fn creation(&mut self, action: PathAction, location: Location) -> Option<ReplicatedChange> {
+        use ReplicatedChange as Change;
+        let access = |mode| AccessRights { mode, uid: 0, gid: 0 };
+        let change = match action {
+            PathAction::Create => {
+                Change::Create { location, id: self.new_id(), access: access(0o644) }
+            }
+            PathAction::Mkdir => Change::MakeDirectory { location, access: access(0o700) },
+            PathAction::Mkfifo => {
+                Change::MakeNode { location, kind: NodeKind::Fifo, access: access(0o600) }
+            }
+            PathAction::Tmpfile => Change::Temporary {
+                directory: location.split()?.0,
+                id: self.new_id(),
+                access: access(0o600),
+            },
+            PathAction::Symlink => {
+                Change::Symlink { location, target: vec![b'a' + self.count % 26], uid: 0, gid: 0 }
+            }
+            _ => return None,
+        };
+        Some(change)
     }
 
     fn move_of(

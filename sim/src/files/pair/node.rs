@@ -85,8 +85,8 @@ impl FileNode {
         Self { fs: self.fs.after_power_cut(rng), log: self.fork_log(), ..self.clone() }
     }
 
-    /// Judges the label and writes its next edition, as each start does; a crash may come before the
-    /// note. Returns false if this copy counts as foreign, or a backup of it would not.
+    /// Judges the label and writes its next edition, as each start does; a crash may come before
+    /// the note. Returns false if this copy counts as foreign, or a backup of it would not.
     pub(super) fn renew_label(&mut self, rng: &mut Rng) -> bool {
         let (directory, backup) = (Path::new("/data"), self.label.clone());
         let file = LabelFile { content: &backup, inode: 1 };
