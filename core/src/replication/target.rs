@@ -473,7 +473,9 @@ impl Machine for ReplicationTarget {
             TargetInput::Applied { seq, result } => self.applied(seq, result, out),
             TargetInput::Synced { ok } => self.synced(now, ok, out),
             TargetInput::Spoiled { error } => {
-                if matches!(self.state, TargetState::Syncing | TargetState::Following) {
+                // After a cut, a copy that was in sync could otherwise resume or take over.
+                let counts = self.state == TargetState::Syncing || self.caught_up;
+                if (counts || self.state == TargetState::Following) && !self.has_ended() {
                     self.fail(error, out);
                 }
             }

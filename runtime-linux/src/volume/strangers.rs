@@ -7,7 +7,7 @@
 //!                └ a write: its place is reported, and nobody calls the two copies equal
 //!                   until all have been quiet for a while; then they are compared there
 //! ```
-//! All of this runs on a thread of its own, which ends with the last stranger. The data path marks
+//! All of this runs on a thread of its own, and begins again after a new mount. The data path marks
 //! what was written, and compares it as it does after a cut.
 
 use std::{
@@ -32,6 +32,7 @@ use havre_core::{
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 use havre_replication::fs::OpenFor;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
     elsewhere::{self, CoveringHalt, UncoveredPath},
@@ -40,9 +41,9 @@ use super::{
     unseen::{before_now, changed_since},
     users::{self, ForeignProcess, OwnProcesses},
     watch::{MountWatch, NameWatch, WatchedWrite},
-    ways::{AccessPath, FileSystemPlace, mount_of},
+    ways::{self, AccessPath, FileSystemPlace, mount_of},
 };
-use crate::{holder::HolderClient, waker::Waker};
+use crate::{fuse, holder::HolderClient, waker::Waker};
 
 /// Time without a write of a stranger after which the copies are compared.
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
@@ -56,8 +57,6 @@ const FILES_MAX: usize = 1_024;
 /// that does not answer.
 const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
 const END_MAX: Duration = Duration::from_millis(200);
-/// Strangers and files named in one sentence.
-const NAMED_MAX: usize = 5;
 
 /// What the data path is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -179,6 +178,8 @@ struct ForeignWriterSearch {
     located: Vec<FileSystemPlace>,
     users: Vec<ForeignProcess>,
     bare: Vec<UncoveredPath>,
+    /// Paths in this namespace that were open when the directories were last covered.
+    known_paths: Vec<AccessPath>,
     /// `None`: files are compared with their [`Stamp`] instead.
     watch: Option<MountWatch>,
     names: Option<NameWatch>,
@@ -228,6 +229,7 @@ impl ForeignWriterSearch {
             located: Vec::new(),
             users: Vec::new(),
             bare: Vec::new(),
+            known_paths: Vec::new(),
             watch: None,
             names: None,
             ways: Vec::new(),
@@ -243,6 +245,51 @@ impl ForeignWriterSearch {
     }
 
     fn run(mut self) {
+        loop {
+            self.search();
+            if self.halt.is_halted() || !self.wait_for_new_path() {
+                return;
+            }
+        }
+    }
+
+    /// Waits until a new mount in this namespace leads past a cover; false if the data path ends.
+    fn wait_for_new_path(&mut self) -> bool {
+        let Ok(list) = std::fs::File::open("/proc/self/mountinfo") else { return false };
+        loop {
+            let (before, open) = (before_now(), self.open_paths());
+            // If the directory itself lies bare, the data path ends.
+            let is_bare = open
+                .iter()
+                .any(|way| self.directories.iter().any(|dir| fuse::resolved(dir) == way.at));
+            let known = std::mem::replace(&mut self.known_paths, open);
+            if !is_bare && self.known_paths.iter().any(|way| !known.contains(way)) {
+                return true;
+            }
+            self.begun = before;
+            loop {
+                let before = before_now();
+                if self.halt.rest(PERIOD) {
+                    return false;
+                }
+                let mut changes = [PollFd::new(&list, PollFlags::PRI)];
+                if poll(&mut changes, Some(&Timespec::default())) != Ok(0) {
+                    break;
+                }
+                self.begun = before;
+            }
+        }
+    }
+
+    /// The paths in this namespace by which the directories can be written past their covers.
+    fn open_paths(&self) -> Vec<AccessPath> {
+        let table = ways::mounts(Path::new("/proc/self")).unwrap_or_default();
+        let all = self.located.iter().flat_map(|place| place.ways(&table));
+        all.filter(|way| !way.read_only && table.iter().all(|mount| !mount.hides(way))).collect()
+    }
+
+    /// Covers other paths, and watches other processes until they have gone.
+    fn search(&mut self) {
         let open = self.cover().unwrap_or_else(|error| {
             tracing::warn!(%error, "other ways to the replicated directories stay as they are");
             0
@@ -278,9 +325,11 @@ impl ForeignWriterSearch {
     /// Covers the other paths; returns how many were writable.
     fn cover(&mut self) -> io::Result<usize> {
         let mut open = 0;
+        self.located.clear();
         for directory in &self.directories {
             self.located.push(FileSystemPlace::beneath(directory)?);
         }
+        self.known_paths = self.open_paths();
         for directory in &self.directories {
             let spread = elsewhere::spread(directory, &self.halt)?;
             open += spread.open;
@@ -493,53 +542,6 @@ impl ForeignWriterSearch {
         let _ = self.sender.send(report);
         self.waker.wake();
     }
-
-    /// Who has what in use, and what to do.
-    fn in_use(&self) -> String {
-        let numbers = 0..self.directories.len();
-        let used = numbers.filter_map(|number| {
-            let users = self.users.iter().filter(|user| user.directories.contains(&number));
-            let users: Vec<&ForeignProcess> = users.take(NAMED_MAX).collect();
-            let names = listed(users.iter());
-            let remedies =
-                listed(users.iter().map(|user| user.remedy(self.serves)).collect::<BTreeSet<_>>());
-            (!users.is_empty()).then(|| {
-                format!(
-                    "{} has been in use since before it was replicated, by {names}: what these \
-                     processes write there is not replicated, and spoils the copy of a secondary; \
-                     {remedies}",
-                    self.directories[number].display()
-                )
-            })
-        });
-        let bare = self.bare.iter().take(NAMED_MAX).map(|bare| {
-            let (process, at) = (named(&bare.process), bare.way.at.display());
-            format!("{process} writes to {at} past the replication: start it again")
-        });
-        used.chain(bare).collect::<Vec<_>>().join("; ")
-    }
-
-    /// Who has written where, and what to do.
-    fn reason(&self, writes: &ObservedWrites) -> String {
-        let place = |(number, path): &FileAt| self.directories[*number].join(path);
-        let files =
-            writes.files.iter().take(NAMED_MAX).map(|file| place(file).display().to_string());
-        let writer = |pid: &u32| {
-            let user = self.users.iter().find(|user| user.pid() == Some(*pid));
-            let unknown = || (named(&process(*pid)), "end it".to_owned());
-            user.map_or_else(unknown, |user| (user.to_string(), user.remedy(self.serves)))
-        };
-        let writers: Vec<_> = writes.by.iter().take(NAMED_MAX).map(writer).collect();
-        let remedies: BTreeSet<_> = writers.iter().map(|(_, remedy)| remedy).collect();
-        format!(
-            "{} wrote to {} past the replication: {}; the two copies are compared there when \
-             nobody has done so for {} s",
-            listed(writers.iter().map(|(name, _)| name)),
-            listed(files),
-            listed(remedies),
-            QUIET.as_secs()
-        )
-    }
 }
 
 fn process(pid: u32) -> PathBuf {
@@ -575,13 +577,7 @@ fn name(process: &Path) -> String {
     if name.is_empty() { "a process".to_owned() } else { name.trim_end().to_owned() }
 }
 
-fn named(process: &Path) -> String {
-    format!("{} (pid {})", name(process), process.file_name().unwrap_or_default().display())
-}
-
-fn listed(parts: impl IntoIterator<Item = impl ToString>) -> String {
-    parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(", ")
-}
+mod wording;
 
 #[cfg(test)]
 mod tests;

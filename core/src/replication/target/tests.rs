@@ -148,6 +148,16 @@ fn a_copy_that_somebody_else_has_changed_is_given_up_and_the_source_told() {
 }
 
 #[test]
+fn a_copy_that_is_changed_while_the_stream_is_cut_neither_resumes_nor_takes_over() {
+    let mut bench = Bench::following();
+    bench.input(TargetInput::Disconnected { reason: "cut".into() });
+    let actions = bench.input(TargetInput::Spoiled { error: "a shell wrote there".into() });
+    let failed = VolumeNews::Failed { error: "a shell wrote there".into() };
+    assert_eq!(actions, [TargetAction::News(failed)]);
+    assert_eq!(bench.input(TargetInput::Connected), [TargetAction::Disconnect]);
+}
+
+#[test]
 fn what_nobody_asks_for_is_durable_within_the_sync_period() {
     let mut bench = Bench::following();
     bench.receive(12, WORK);

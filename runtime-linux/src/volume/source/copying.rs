@@ -21,7 +21,7 @@ use havre_core::{
     status::ResyncProgress,
     time::Instant,
 };
-use havre_replication::driver::SourceDriver as _;
+use havre_replication::driver::{SourceDriver as _, SourceLink as _};
 use havre_replication::files::{
     directories::ReplicatedDirectories,
     history::{ChangeCounter, CopyOrder},
@@ -229,6 +229,9 @@ impl SourceDataPath {
             }
             Some(CopyingReport::Done { items, tally }) => self.take_done(&items, tally),
             Some(CopyingReport::Failed { error }) => {
+                // The secondary would otherwise report only that the connection has ended.
+                let reason = format!("the primary cannot send its copy: {error}");
+                self.link().send(&ToTarget::Refused { reason });
                 self.input(SourceInput::Resync(ResyncInput::Failed { error }));
             }
             None => {}

@@ -262,5 +262,23 @@ fn a_hard_link_between_two_replicated_directories_is_named_and_never_in_sync() {
     pair.follow();
     let reason = pair.source.wait_lost();
     assert!(reason.contains("hard links between two replicated directories"), "{reason}");
+    pair.target.wait(|news| format!("{news:?}").contains("hard links between").then_some(()));
     drop(pair);
+}
+
+#[test]
+fn a_bind_mount_of_the_parent_that_is_made_later_is_covered_too() {
+    need::root();
+    let mut pair = watchful();
+    let (parent, view) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
+    pair.source.dir = parent.path().join("data");
+    fs::create_dir(&pair.source.dir).expect("mkdir");
+    pair.source.settings.rfs.directories[0].dir = pair.source.dir.clone();
+    begin(&mut pair);
+    rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
+    let inside = view.path().join("data");
+    until("the cover", || crate::fuse::mounted_at(&inside).is_ok_and(|found| found.is_some()));
+    pair.source.ask(VolumeRequest::Close { clean: false });
+    assert_eq!(crate::fuse::mounted_at(&inside).expect("the list"), None);
+    crate::fuse::unmount(view.path()).expect("unmount");
 }

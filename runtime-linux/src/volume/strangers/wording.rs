@@ -1,0 +1,69 @@
+//! The sentences that tell the administrator who writes past the replication, and what to do.
+
+use std::{collections::BTreeSet, path::Path};
+
+use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, QUIET, name, process};
+
+/// Processes and files named in one sentence.
+const NAMED_MAX: usize = 5;
+
+impl ForeignWriterSearch {
+    /// Who has what in use, and what to do.
+    pub(super) fn in_use(&self) -> String {
+        let numbers = 0..self.directories.len();
+        let used = numbers.filter_map(|number| {
+            let users = self.users.iter().filter(|user| user.directories.contains(&number));
+            let users: Vec<&ForeignProcess> = users.take(NAMED_MAX).collect();
+            let names = listed(users.iter());
+            let remedies =
+                listed(users.iter().map(|user| user.remedy(self.serves)).collect::<BTreeSet<_>>());
+            (!users.is_empty()).then(|| {
+                format!(
+                    "{} has been in use since before it was replicated, by {names}: what these \
+                     processes write there is not replicated, and spoils the copy of a secondary; \
+                     {remedies}",
+                    self.directories[number].display()
+                )
+            })
+        });
+        let bare = self.bare.iter().take(NAMED_MAX).map(|bare| {
+            let (process, at) = (named(&bare.process), bare.way.at.display());
+            format!("{process} writes to {at} past the replication: start it again")
+        });
+        used.chain(bare).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Who has written where, and what to do.
+    pub(super) fn reason(&self, writes: &ObservedWrites) -> String {
+        let place = |(number, path): &FileAt| self.directories[*number].join(path);
+        let files =
+            writes.files.iter().take(NAMED_MAX).map(|file| place(file).display().to_string());
+        let writer = |pid: &u32| {
+            let user = self.users.iter().find(|user| user.pid() == Some(*pid));
+            // A short command has ended by now, so the remedy is for the shell that started it.
+            let remedies: BTreeSet<_> =
+                self.users.iter().map(|it| it.remedy(self.serves)).collect();
+            let remedy = if remedies.is_empty() { "end it".to_owned() } else { listed(remedies) };
+            let unknown = || (named(&process(*pid)), remedy);
+            user.map_or_else(unknown, |user| (user.to_string(), user.remedy(self.serves)))
+        };
+        let writers: Vec<_> = writes.by.iter().take(NAMED_MAX).map(writer).collect();
+        let remedies: BTreeSet<_> = writers.iter().map(|(_, remedy)| remedy).collect();
+        format!(
+            "{} wrote to {} past the replication: {}; the two copies are compared there when \
+             nobody has done so for {} s",
+            listed(writers.iter().map(|(name, _)| name)),
+            listed(files),
+            listed(remedies),
+            QUIET.as_secs()
+        )
+    }
+}
+
+fn named(process: &Path) -> String {
+    format!("{} (pid {})", name(process), process.file_name().unwrap_or_default().display())
+}
+
+fn listed(parts: impl IntoIterator<Item = impl ToString>) -> String {
+    parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(", ")
+}
