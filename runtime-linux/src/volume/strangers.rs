@@ -7,7 +7,7 @@
 //!                └ a write: its place is reported, and nobody calls the two copies equal
 //!                   until all have been quiet for a while; then they are compared there
 //! ```
-//! All of this runs on a thread of its own, and begins again after a new mount. The data path marks
+//! All of this runs on a thread of its own, which also looks out for new mounts. The data path marks
 //! what was written, and compares it as it does after a cut.
 
 use std::{
@@ -43,7 +43,7 @@ use super::{
     watch::{MountWatch, NameWatch, WatchedWrite},
     ways::{self, AccessPath, FileSystemPlace, mount_of},
 };
-use crate::{fuse, holder::HolderClient, waker::Waker};
+use crate::{holder::HolderClient, waker::Waker};
 
 /// Time without a write of a stranger after which the copies are compared.
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
@@ -245,40 +245,49 @@ impl ForeignWriterSearch {
     }
 
     fn run(mut self) {
+        self.search();
+        if !self.wait_for_new_path() {
+            return;
+        }
+        // The path is not covered, because its owner could then not unmount it. It is watched until
+        // the data path ends, because a process can go on using it after a lazy unmount.
+        self.watch_names();
         loop {
-            self.search();
-            if self.halt.is_halted() || !self.wait_for_new_path() {
+            let is_halted = self.halt.rest(PERIOD);
+            let writes = self.written();
+            self.tell(&writes);
+            if is_halted {
                 return;
             }
+            self.present();
         }
+    }
+
+    fn watch_names(&mut self) {
+        let explain = |error: &io::Error| {
+            tracing::warn!(%error, "some changes past the replication cannot be noticed");
+        };
+        self.names =
+            self.names.take().or_else(|| NameWatch::new(&self.places).inspect_err(explain).ok());
     }
 
     /// Waits until a new mount in this namespace leads past a cover; false if the data path ends.
     fn wait_for_new_path(&mut self) -> bool {
         let Ok(list) = std::fs::File::open("/proc/self/mountinfo") else { return false };
-        loop {
-            let (before, open) = (before_now(), self.open_paths());
-            // If the directory itself lies bare, the data path ends.
-            let is_bare = open
-                .iter()
-                .any(|way| self.directories.iter().any(|dir| fuse::resolved(dir) == way.at));
-            let known = std::mem::replace(&mut self.known_paths, open);
-            if !is_bare && self.known_paths.iter().any(|way| !known.contains(way)) {
-                return true;
-            }
-            self.begun = before;
-            loop {
-                let before = before_now();
-                if self.halt.rest(PERIOD) {
-                    return false;
+        let mut has_changed = true;
+        while !self.halt.is_halted() {
+            if has_changed {
+                let open = self.open_paths();
+                if open.iter().any(|way| !self.known_paths.contains(way)) {
+                    return true;
                 }
-                let mut changes = [PollFd::new(&list, PollFlags::PRI)];
-                if poll(&mut changes, Some(&Timespec::default())) != Ok(0) {
-                    break;
-                }
-                self.begun = before;
+                self.known_paths = open;
             }
+            self.halt.rest(PERIOD);
+            let mut changes = [PollFd::new(&list, PollFlags::PRI)];
+            has_changed = poll(&mut changes, Some(&Timespec::default())) != Ok(0);
         }
+        false
     }
 
     /// The paths in this namespace by which the directories can be written past their covers.
@@ -325,7 +334,6 @@ impl ForeignWriterSearch {
     /// Covers the other paths; returns how many were writable.
     fn cover(&mut self) -> io::Result<usize> {
         let mut open = 0;
-        self.located.clear();
         for directory in &self.directories {
             self.located.push(FileSystemPlace::beneath(directory)?);
         }
@@ -355,12 +363,7 @@ impl ForeignWriterSearch {
         if self.users.is_empty() && self.bare.is_empty() {
             return false;
         }
-        if self.names.is_none() {
-            let explain = |error: &io::Error| {
-                tracing::warn!(%error, "renames and removals past the replication are not noticed");
-            };
-            self.names = NameWatch::new(&self.places).inspect_err(explain).ok();
-        }
+        self.watch_names();
         if let Err(error) = self.arm() {
             tracing::warn!(%error, "strangers' writes are known by the files' times only");
             self.watch = None;

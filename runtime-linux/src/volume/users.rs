@@ -124,7 +124,13 @@ pub(super) fn look_again(
     let again = |user: &ForeignProcess| {
         let process = user.process.clone();
         let ways = ways(places, &process);
+        // A mount that was unmounted lazily is in no list, but still leads to the files.
+        let is_used = |(mount, link): &(u64, PathBuf)| {
+            ways.iter().all(|(_, way)| way.mount != *mount)
+                && mount_behind(link).is_ok_and(|(now, _)| now == *mount)
+        };
         self::user(process, &ways)
+            .or_else(|| user.through.iter().any(is_used).then(|| user.clone()))
     };
     users.iter().filter_map(again).collect()
 }
@@ -307,6 +313,20 @@ mod tests {
         assert_eq!(look_again(&places, &users), users);
         drop(writer);
         assert_eq!(look_again(&places, &users).len(), 1);
+    }
+
+    #[test]
+    fn a_process_still_counts_after_its_mount_was_unmounted_lazily() {
+        havre_harness::need::root();
+        let [place, view] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
+        rustix::mount::mount_bind(place.path(), view.path()).expect("mount");
+        let inside = Running::start(|command| command.current_dir(view.path()));
+        let users = look(&places, &OwnProcesses::with_holder(None), || true);
+        crate::fuse::unmount(view.path()).expect("unmount");
+        assert_eq!(look_again(&places, &users).len(), 1);
+        drop(inside);
+        assert_eq!(look_again(&places, &users), []);
     }
 
     #[test]

@@ -267,18 +267,32 @@ fn a_hard_link_between_two_replicated_directories_is_named_and_never_in_sync() {
 }
 
 #[test]
-fn a_bind_mount_of_the_parent_that_is_made_later_is_covered_too() {
+fn a_write_through_a_later_bind_mount_of_the_parent_is_compared_also_after_a_lazy_unmount() {
     need::root();
     let mut pair = watchful();
-    let (parent, view) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
+    let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
     pair.source.dir = parent.path().join("data");
     fs::create_dir(&pair.source.dir).expect("mkdir");
     pair.source.settings.rfs.directories[0].dir = pair.source.dir.clone();
+    write_synced(&pair.source.path("f"), b"old\n");
     begin(&mut pair);
+    assert_eq!(fs::read(pair.source.path("f")).expect("read"), b"old\n");
     rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
-    let inside = view.path().join("data");
-    until("the cover", || crate::fuse::mounted_at(&inside).is_ok_and(|found| found.is_some()));
-    pair.source.ask(VolumeRequest::Close { clean: false });
-    assert_eq!(crate::fuse::mounted_at(&inside).expect("the list"), None);
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {}/data", view.path().display()));
+    // The shell writes until the watch has begun.
+    let writer =
+        "{ for n in $(seq 600); do echo new >f; [ ! -e stop ] || break; sleep 0.1; done & }";
+    shell.keep(writer);
+    pair.source.wait_lost();
+    shell.keep("touch stop; wait");
     crate::fuse::unmount(view.path()).expect("unmount");
+    pair.solo();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    shell.keep("echo last >f");
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"last\n");
+    until("the new content", || fs::read(pair.source.path("f")).is_ok_and(|it| it == b"last\n"));
 }

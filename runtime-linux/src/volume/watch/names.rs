@@ -42,7 +42,8 @@ impl NameWatch {
     pub(in crate::volume) fn new(places: &ReplicatedDirectories) -> io::Result<Self> {
         let group = FanotifyGroup::new(libc::FAN_REPORT_DFID_NAME)?;
         let names = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE | libc::FAN_ONDIR;
-        let events = names | libc::FAN_ATTRIB | libc::FAN_MODIFY;
+        // Only its end tells of a shared mapping.
+        let events = names | libc::FAN_ATTRIB | libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
         for root in places.roots() {
             let path = magic_path(descriptor(root).as_fd(), b"");
             group.mark(libc::FAN_MARK_FILESYSTEM, events, &path)?;
