@@ -1,7 +1,7 @@
 //! Turns an operation of the application into the changes that the secondary gets: files are bound
 //! before their first use, and a rename at the edge of an exclusion becomes what it means there.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use havre_core::replication::{
     record::{AttributeTarget, FileId, FileTime, Location, ReplicatedChange},
@@ -20,6 +20,8 @@ use super::{
 #[derive(Debug, Default)]
 pub struct ChangeEncoder {
     bound: BoundFiles,
+    /// The files that were made without a name in this stream, outside the excluded directories.
+    temporaries: HashSet<FileId>,
     /// What must be shipped with a change that is being applied, as it was before that.
     prefixes: HashMap<RequestTicket, ShippedContext>,
 }
@@ -88,13 +90,26 @@ impl ChangeEncoder {
             if self.bound.contains(name) && hidden.is_none() {
                 continue;
             }
-            match hidden.cloned().or_else(|| files.location(id)) {
-                Some(location) => prefix.opens.push(ReplicatedChange::Open { id: name, location }),
-                None => prefix.impossible = true,
+            let location = hidden.cloned().or_else(|| files.location(id));
+            prefix
+                .opens
+                .extend(location.map(|location| ReplicatedChange::Open { id: name, location }));
+        }
+        for change in operation.changes {
+            match change {
+                ReplicatedChange::Temporary { directory, id, .. }
+                    if !places.excludes_as(directory, || true) =>
+                {
+                    self.temporaries.insert(global(root, *id));
+                }
+                // Being bound is not enough: the target binds nothing at an excluded place.
+                ReplicatedChange::LinkOpen { id, .. } => {
+                    let is_made = self.temporaries.contains(&global(root, *id));
+                    prefix.impossible = !is_made && prefix.hidden_name.is_none();
+                }
+                _ => {}
             }
         }
-        let links = |change: &ReplicatedChange| matches!(change, ReplicatedChange::LinkOpen { .. });
-        prefix.impossible &= operation.changes.iter().any(links);
         let excluded = |place: &Location| places.excludes_as(place, || false);
         let arrives = |change: &ReplicatedChange| match change {
             ReplicatedChange::Link { from, to } => excluded(from) && !excluded(to),
@@ -152,11 +167,13 @@ impl ChangeEncoder {
     /// A file is not used any more.
     pub fn closed(&mut self, id: FileId) {
         self.bound.close(id);
+        self.temporaries.remove(&id);
     }
 
     /// Forgets the stream: nothing is bound in the next one.
     pub fn discard(&mut self) {
         self.bound.clear();
+        self.temporaries.clear();
         self.prefixes.clear();
     }
 

@@ -252,9 +252,21 @@ impl ForeignWriterSearch {
         // The path is not covered, because its owner could then not unmount it. It is watched until
         // the data path ends, because a process can go on using it after a lazy unmount.
         self.watch_names();
+        let mut look_at = Instant::now();
         loop {
             let is_halted = self.halt.rest(PERIOD);
-            let writes = self.written();
+            if !is_halted && Instant::now() >= look_at {
+                self.users = if self.open_paths().is_empty() {
+                    users::look_again(&self.located, &self.users)
+                } else {
+                    users::look(&self.located, &self.own, || !self.halt.is_halted())
+                };
+                look_at = Instant::now() + LOOK_PERIOD;
+            }
+            let (mut writes, stamped) = (self.written(), self.stamps.clone());
+            self.modified(&mut writes);
+            // A mapping may have been written to before it was found.
+            writes.files.extend(self.stamps.keys().filter(|it| !stamped.contains_key(it)).cloned());
             self.tell(&writes);
             if is_halted {
                 return;
