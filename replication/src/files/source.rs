@@ -1,6 +1,8 @@
 //! The store of directories in the role of source: what each change makes dirty, what is shipped
 //! of it, and what a resync must copy. The front end applies the changes.
 
+use std::io;
+
 use havre_core::replication::{
     intent::{MarkId, MarkSet},
     item::MarkedItem,
@@ -10,6 +12,7 @@ use havre_core::replication::{
 };
 
 use super::{
+    crossing::crosses,
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
     encoder::ChangeEncoder,
@@ -18,6 +21,7 @@ use super::{
     operation::{ApplicationFiles, FileOperation},
     selection::{DirtySelection, SelectionContext},
 };
+use crate::fs::{InodeKind, InodeStatus, OpenFor};
 
 pub struct FileSource {
     pub places: ReplicatedDirectories,
@@ -101,6 +105,11 @@ impl FileSource {
                 None => self.history.forget(*mark),
             }
         }
+        for change in changes.into_iter().flatten() {
+            if let Err(error) = self.sync_arrival(change) {
+                tracing::warn!(%error, "a name that comes from an excluded place cannot be synced");
+            }
+        }
         let Some(changes) = changes.filter(|_| machine.ships()) else {
             return self.encoder.forget(ticket);
         };
@@ -108,6 +117,29 @@ impl FileSource {
             self.encoder.after(ticket, operation.root, id, time);
         }
         self.encoder.cross(ticket, changes, &self.places);
+    }
+
+    /// Makes a new name durable that a file with other names has got from an excluded place, alone
+    /// or within a directory. Its changes are marked by that name. If a power cut took the name
+    /// back, no mark would cover what a resync has copied to the other names meanwhile.
+    fn sync_arrival(&self, change: &ReplicatedChange) -> io::Result<()> {
+        let (from, to) = match change {
+            ReplicatedChange::Rename { from, to, .. } if crosses(&self.places, change) => {
+                (from, to)
+            }
+            ReplicatedChange::Link { from, to } if self.places.excludes(from) => (from, to),
+            _ => return Ok(()),
+        };
+        for place in [from, to] {
+            let has_others = |it: InodeStatus| it.kind == InodeKind::Directory || it.is_linked();
+            if let Some((directory, _)) = place.split()
+                && !self.places.excludes(place)
+                && self.places.status(place)?.is_some_and(has_others)
+            {
+                self.places.open(&directory, OpenFor::Entries)?.sync()?;
+            }
+        }
+        Ok(())
     }
 
     /// Another process has changed the copy, so what is known of its names may be wrong.
