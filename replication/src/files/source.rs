@@ -1,7 +1,7 @@
 //! The store of directories in the role of source: what each change makes dirty, what is shipped
 //! of it, and what a resync must copy. The front end applies the changes.
 
-use std::io;
+use std::{collections::HashMap, io};
 
 use havre_core::replication::{
     intent::{MarkId, MarkSet},
@@ -12,6 +12,7 @@ use havre_core::replication::{
 };
 
 use super::{
+    bindings::global,
     crossing::crosses,
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
@@ -30,6 +31,10 @@ pub struct FileSource {
     pub history: MarkedChanges,
     selection: DirtySelection,
     links: LinkIndex,
+    /// Counts the hard links that were made.
+    links_made: u64,
+    /// For each written file, that count when its names were last known to be durable.
+    durable_names: HashMap<FileId, u64>,
 }
 
 /// An operation that the front end has applied, or has failed to.
@@ -53,6 +58,8 @@ impl FileSource {
             encoder: ChangeEncoder::default(),
             selection: DirtySelection::default(),
             links: LinkIndex::default(),
+            links_made: 0,
+            durable_names: HashMap::new(),
         }
     }
 
@@ -65,6 +72,9 @@ impl FileSource {
         kind: SourceRequestKind,
     ) -> SourceRequest {
         use ReplicatedChange::{SetTimes, Sync, Write};
+        if let Err(error) = self.sync_new_link(files, operation) {
+            tracing::warn!(%error, "a file with a new hard link cannot be synced");
+        }
         let mut context = SelectionContext {
             table: &mut self.dirty,
             places: &self.places,
@@ -84,6 +94,23 @@ impl FileSource {
         let commutes = operation.file.is_some()
             && changes.all(|it| matches!(it, Write { .. } | SetTimes { .. } | Sync { .. }));
         SourceRequest { kind, bytes, marks, commutes }
+    }
+
+    /// Makes the names of a linked file durable before it is first written after a new hard link.
+    /// The write may be marked by the new name only, which a power cut could lose without it.
+    fn sync_new_link(
+        &mut self,
+        files: &mut dyn ApplicationFiles,
+        operation: FileOperation<'_>,
+    ) -> io::Result<()> {
+        let (Some(file), Some(_)) = (operation.file, operation.range) else { return Ok(()) };
+        let before = self.durable_names.insert(global(operation.root, file.id), self.links_made);
+        match &file.location {
+            Some(place) if before != Some(self.links_made) && files.links(file.id) > 1 => {
+                self.places.open(place, OpenFor::Reading)?.sync()
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Call it right before an operation is applied, if the machine ships changes.
@@ -106,6 +133,9 @@ impl FileSource {
             }
         }
         for change in changes.into_iter().flatten() {
+            let links =
+                matches!(change, ReplicatedChange::Link { .. } | ReplicatedChange::LinkOpen { .. });
+            self.links_made += u64::from(links);
             if let Err(error) = self.sync_arrival(change) {
                 tracing::warn!(%error, "a name that comes from an excluded place cannot be synced");
             }
@@ -151,6 +181,7 @@ impl FileSource {
     /// The application has closed a file for the last time.
     pub fn closed(&mut self, id: FileId) {
         self.selection.closed(id);
+        self.durable_names.remove(&id);
         self.encoder.closed(id);
     }
 

@@ -7,8 +7,8 @@
 //!                └ a write: its place is reported, and nobody calls the two copies equal
 //!                   until all have been quiet for a while; then they are compared there
 //! ```
-//! All of this runs on a thread of its own, which also looks out for new mounts. The data path marks
-//! what was written, and compares it as it does after a cut.
+//! All of this runs on a thread of its own, which also looks out for new mounts. The data path
+//! marks what was written, and compares it as it does after a cut.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
