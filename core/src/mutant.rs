@@ -130,6 +130,8 @@ mutants! {
     FileAbsentIsDone,
     /// A secondary sends its dirty regions under one name of their file only.
     FileOtherNamesNotSent,
+    /// A change is marked by a new name of its file although the sync of that name has failed.
+    FileFailedSyncIgnored,
     /// A directory with excluded files keeps its name although the primary has a file there.
     FileLeftoverBlocks,
     /// A node that was restored from a snapshot passes for one that was only switched off.

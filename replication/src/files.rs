@@ -12,6 +12,7 @@ pub mod history;
 pub mod intent_log;
 pub mod labels;
 pub mod links;
+mod new_names;
 pub mod operation;
 pub mod quarantine;
 pub mod removal;

@@ -413,7 +413,9 @@ impl ReplicationTarget {
         }
         if self.state == TargetState::Failed || self.drain.is_some() {
             let outcome = Outcome::Failed(match self.state {
-                TargetState::Failed => "the local disk failed while following".into(),
+                TargetState::Failed => {
+                    "this node has given its copy up until the next resync".into()
+                }
                 _ => "it is ending already".into(),
             });
             out.push(TargetAction::Finished { op, outcome });

@@ -79,7 +79,7 @@ impl BoundFiles {
 
     /// Whether `id` need not be bound before its next use.
     pub(super) fn contains(&self, id: FileId) -> bool {
-        self.files.get(&id).is_some_and(|bond| bond.last.is_none() || bond.names == self.names)
+        self.files.get(&id).is_some_and(|bond| bond.names == self.names)
     }
 
     pub(super) const fn names(&self) -> CrossingCount {
@@ -113,7 +113,7 @@ impl BoundFiles {
         }
     }
 
-    /// The file has lost its last name: it can never be bound again.
+    /// The file has lost its last known name, so it could not be bound again.
     pub(super) fn keep(&mut self, id: FileId) {
         if let Some(bond) = self.files.get_mut(&id) {
             bond.last = None;

@@ -74,6 +74,7 @@ impl ChangeEncoder {
             && !operation.changes.iter().all(ReplicatedChange::is_barrier);
         let hidden = if is_due { links.hidden_name(places, files, operation) } else { Ok(None) };
         let is_unreadable = hidden.is_err();
+        let excluded = |place: &Location| places.excludes_as(place, || false);
         prefix.hidden_name = hidden.unwrap_or_default();
         for id in operation
             .changes
@@ -82,15 +83,13 @@ impl ChangeEncoder {
             .chain(last)
         {
             let name = global(root, id);
-            // It may have been bound by its excluded name, which binds nothing there.
-            let hidden = prefix
-                .hidden_name
-                .as_ref()
-                .filter(|_| operation.file.is_some_and(|it| it.id == id));
-            if self.bound.contains(name) && hidden.is_none() {
+            if self.bound.contains(name) {
                 continue;
             }
-            let location = hidden.cloned().or_else(|| files.location(id));
+            let is_subject = operation.file.is_some_and(|it| it.id == id);
+            let hidden = prefix.hidden_name.clone().filter(|_| is_subject);
+            // The target binds nothing at an excluded place.
+            let location = hidden.or_else(|| files.location(id).filter(|at| !excluded(at)));
             prefix
                 .opens
                 .extend(location.map(|location| ReplicatedChange::Open { id: name, location }));
@@ -102,7 +101,7 @@ impl ChangeEncoder {
                 {
                     self.temporaries.insert(global(root, *id));
                 }
-                // Being bound is not enough: the target binds nothing at an excluded place.
+                // Being bound is not enough: the target makes nothing at an excluded place.
                 ReplicatedChange::LinkOpen { id, .. } => {
                     let is_made = self.temporaries.contains(&global(root, *id));
                     prefix.impossible = !is_made && prefix.hidden_name.is_none();
@@ -110,7 +109,6 @@ impl ChangeEncoder {
                 _ => {}
             }
         }
-        let excluded = |place: &Location| places.excludes_as(place, || false);
         let arrives = |change: &ReplicatedChange| match change {
             ReplicatedChange::Link { from, to } => excluded(from) && !excluded(to),
             _ => false,

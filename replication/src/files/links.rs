@@ -28,7 +28,7 @@ const ADDED_MAX: usize = 1 << 20;
 
 /// Calls `visit` for every replicated entry below `top` that is no directory. Stops early, and
 /// returns `false`, when `visit` does.
-fn walk(
+pub fn walk(
     places: &ReplicatedDirectories,
     top: &Location,
     visit: &mut dyn FnMut(Location, InodeStatus) -> bool,

@@ -1,8 +1,6 @@
 //! The store of directories in the role of source: what each change makes dirty, what is shipped
 //! of it, and what a resync must copy. The front end applies the changes.
 
-use std::{collections::HashMap, io};
-
 use havre_core::replication::{
     intent::{MarkId, MarkSet},
     item::MarkedItem,
@@ -12,17 +10,15 @@ use havre_core::replication::{
 };
 
 use super::{
-    bindings::global,
-    crossing::crosses,
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
     encoder::ChangeEncoder,
     history::{CopyOrder, MarkedChanges},
     links::LinkIndex,
+    new_names::NewNames,
     operation::{ApplicationFiles, FileOperation},
     selection::{DirtySelection, SelectionContext},
 };
-use crate::fs::{InodeKind, InodeStatus, OpenFor};
 
 pub struct FileSource {
     pub places: ReplicatedDirectories,
@@ -31,10 +27,7 @@ pub struct FileSource {
     pub history: MarkedChanges,
     selection: DirtySelection,
     links: LinkIndex,
-    /// Counts the hard links that were made.
-    links_made: u64,
-    /// For each written file, that count when its names were last known to be durable.
-    durable_names: HashMap<FileId, u64>,
+    new_names: NewNames,
 }
 
 /// An operation that the front end has applied, or has failed to.
@@ -58,8 +51,7 @@ impl FileSource {
             encoder: ChangeEncoder::default(),
             selection: DirtySelection::default(),
             links: LinkIndex::default(),
-            links_made: 0,
-            durable_names: HashMap::new(),
+            new_names: NewNames::default(),
         }
     }
 
@@ -72,9 +64,7 @@ impl FileSource {
         kind: SourceRequestKind,
     ) -> SourceRequest {
         use ReplicatedChange::{SetTimes, Sync, Write};
-        if let Err(error) = self.sync_new_link(files, operation) {
-            tracing::warn!(%error, "a file with a new hard link cannot be synced");
-        }
+        self.new_names.before(&self.places, files, operation);
         let mut context = SelectionContext {
             table: &mut self.dirty,
             places: &self.places,
@@ -83,7 +73,12 @@ impl FileSource {
             root: operation.root,
             alone: matches!(machine.mode(), SourceMode::Solo | SourceMode::Orphaned),
         };
-        let marks = self.selection.marks(&mut context, operation);
+        let mut marks = self.selection.marks(&mut context, operation);
+        if !marks.as_slice().is_empty()
+            && let Some(tree) = self.new_names.unsynced_tree(&mut self.dirty, operation.root)
+        {
+            marks = MarkSet::one(tree);
+        }
         for mark in marks.as_slice().iter().filter(|_| !machine.ships()) {
             if let Some(item) = self.dirty.item(*mark).filter(|_| !machine.intent().has(*mark)) {
                 self.history.begin(*mark, item);
@@ -94,23 +89,6 @@ impl FileSource {
         let commutes = operation.file.is_some()
             && changes.all(|it| matches!(it, Write { .. } | SetTimes { .. } | Sync { .. }));
         SourceRequest { kind, bytes, marks, commutes }
-    }
-
-    /// Makes the names of a linked file durable before it is first written after a new hard link.
-    /// The write may be marked by the new name only, which a power cut could lose without it.
-    fn sync_new_link(
-        &mut self,
-        files: &mut dyn ApplicationFiles,
-        operation: FileOperation<'_>,
-    ) -> io::Result<()> {
-        let (Some(file), Some(_)) = (operation.file, operation.range) else { return Ok(()) };
-        let before = self.durable_names.insert(global(operation.root, file.id), self.links_made);
-        match &file.location {
-            Some(place) if before != Some(self.links_made) && files.links(file.id) > 1 => {
-                self.places.open(place, OpenFor::Reading)?.sync()
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Call it right before an operation is applied, if the machine ships changes.
@@ -133,12 +111,7 @@ impl FileSource {
             }
         }
         for change in changes.into_iter().flatten() {
-            let links =
-                matches!(change, ReplicatedChange::Link { .. } | ReplicatedChange::LinkOpen { .. });
-            self.links_made += u64::from(links);
-            if let Err(error) = self.sync_arrival(change) {
-                tracing::warn!(%error, "a name that comes from an excluded place cannot be synced");
-            }
+            self.new_names.after(&self.places, operation.root, change);
         }
         let Some(changes) = changes.filter(|_| machine.ships()) else {
             return self.encoder.forget(ticket);
@@ -147,29 +120,6 @@ impl FileSource {
             self.encoder.after(ticket, operation.root, id, time);
         }
         self.encoder.cross(ticket, changes, &self.places);
-    }
-
-    /// Makes a new name durable that a file with other names has got from an excluded place, alone
-    /// or within a directory. Its changes are marked by that name. If a power cut took the name
-    /// back, no mark would cover what a resync has copied to the other names meanwhile.
-    fn sync_arrival(&self, change: &ReplicatedChange) -> io::Result<()> {
-        let (from, to) = match change {
-            ReplicatedChange::Rename { from, to, .. } if crosses(&self.places, change) => {
-                (from, to)
-            }
-            ReplicatedChange::Link { from, to } if self.places.excludes(from) => (from, to),
-            _ => return Ok(()),
-        };
-        for place in [from, to] {
-            let has_others = |it: InodeStatus| it.kind == InodeKind::Directory || it.is_linked();
-            if let Some((directory, _)) = place.split()
-                && !self.places.excludes(place)
-                && self.places.status(place)?.is_some_and(has_others)
-            {
-                self.places.open(&directory, OpenFor::Entries)?.sync()?;
-            }
-        }
-        Ok(())
     }
 
     /// Another process has changed the copy, so what is known of its names may be wrong.
@@ -181,7 +131,7 @@ impl FileSource {
     /// The application has closed a file for the last time.
     pub fn closed(&mut self, id: FileId) {
         self.selection.closed(id);
-        self.durable_names.remove(&id);
+        self.new_names.closed(id);
         self.encoder.closed(id);
     }
 

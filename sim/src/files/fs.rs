@@ -45,6 +45,7 @@ struct State {
     clock: i64,
     /// After so many more changes, the next one fails with this error.
     failure: Option<(u32, ErrorKind)>,
+    syncs_fail: bool,
 }
 
 #[derive(Debug)]
@@ -56,11 +57,12 @@ struct SimulatedHandle {
 impl SimulatedFileSystem {
     /// An empty one whose clock begins at `seconds`.
     pub fn new(seconds: i64) -> Self {
-        let (open, unsynced) = (BTreeMap::new(), Vec::new());
-        Self::of(State { now: Inodes::new(), unsynced, open, clock: seconds, failure: None })
+        Self::of(Inodes::new(), seconds)
     }
 
-    fn of(state: State) -> Self {
+    fn of(now: Inodes, clock: i64) -> Self {
+        let (open, unsynced) = (BTreeMap::new(), Vec::new());
+        let state = State { now, unsynced, open, clock, failure: None, syncs_fail: false };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -81,14 +83,7 @@ impl SimulatedFileSystem {
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.state();
-        let (open, unsynced) = (BTreeMap::new(), Vec::new());
-        Self::of(State {
-            now: state.now.clone(),
-            unsynced,
-            open,
-            clock: state.clock,
-            failure: None,
-        })
+        Self::of(state.now.clone(), state.clock)
     }
 
     /// Makes everything durable.
@@ -109,6 +104,11 @@ impl SimulatedFileSystem {
     /// Lets `changes` more changes succeed, and refuses the next, as a full or failing disk does.
     pub fn fail_after(&self, changes: u32, error: ErrorKind) {
         self.state().failure = Some((changes, error));
+    }
+
+    /// Makes each later sync of one file or directory fail.
+    pub fn fail_syncs(&self) {
+        self.state().syncs_fail = true;
     }
 
     /// Takes back a failure that has not happened yet.
@@ -404,6 +404,9 @@ impl FileHandle for SimulatedHandle {
     /// As on ext4, this commits every name and attribute, but only the data of this file.
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.fs.state();
+        if state.syncs_fail {
+            return Err(ErrorKind::StorageFull.into());
+        }
         if let Some(durable) = state.unsynced.first() {
             state.unsynced = vec![state.now.with_data_of(durable, self.inode)];
         }

@@ -246,6 +246,7 @@ impl FilePair {
                     self.restart(first, second);
                 }
             }
+            PairEvent::SyncError => self.primary.node.fs.fail_syncs(),
             PairEvent::DiskError => {
                 self.had_disk_error = true;
                 let changes = (self.rng.next_u64() % 8) as u32;

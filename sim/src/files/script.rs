@@ -66,6 +66,8 @@ pub enum PairEvent {
     Failover,
     /// The secondary's disk refuses one of its next changes.
     DiskError,
+    /// Each `fsync` of the primary fails from now on, until its next power cut.
+    SyncError,
     /// The secondary leaves, and its next resync quarantines what it would change.
     Quarantine,
 }
@@ -107,7 +109,7 @@ pub(super) const PAIR_ACTIONS: [(&str, PairAction); 3] = [
     ("exchange", PairAction::Exchange),
     ("link", PairAction::Link),
 ];
-pub(super) const EVENTS: [(&str, PairEvent); 10] = [
+pub(super) const EVENTS: [(&str, PairEvent); 11] = [
     ("cut", PairEvent::Cut),
     ("reconnect", PairEvent::Reconnect),
     ("away", PairEvent::Away),
@@ -117,6 +119,7 @@ pub(super) const EVENTS: [(&str, PairEvent); 10] = [
     ("power-cut-of-secondary", PairEvent::PowerCutOfSecondary),
     ("failover", PairEvent::Failover),
     ("disk-error", PairEvent::DiskError),
+    ("sync-error", PairEvent::SyncError),
     ("quarantine", PairEvent::Quarantine),
 ];
 

@@ -62,12 +62,13 @@ fn calls(paths: &[&str]) -> Vec<FileStep> {
     calls
 }
 
-/// The calls of long sequences: those that change names, and one write.
+/// The calls of long sequences: those that change names, one write, and opening a file.
 fn basic_calls() -> Vec<FileStep> {
-    use PathAction::{Create, Remove, Write};
+    use PathAction::{Create, Open, Remove, Write};
     let mut calls = calls(&FEWEST_PATHS);
     calls.retain(|call| match call {
-        FileStep::On(action, path) => path != OPEN && matches!(action, Create | Remove | Write(13)),
+        FileStep::On(action, path) if path == OPEN => *action == Write(13),
+        FileStep::On(action, _) => matches!(action, Create | Remove | Write(13) | Open),
         FileStep::Between(action, path, _) => path != OPEN && *action != PairAction::Exchange,
         _ => false,
     });
@@ -174,13 +175,45 @@ fn churn(below: &mut dyn FnMut(usize) -> usize) -> FileScript {
     script
 }
 
+/// An open file loses and gains names on both sides of an exclusion. After a restart the front end
+/// knows none of them.
+fn edges(below: &mut dyn FnMut(usize) -> usize) -> FileScript {
+    use PathAction::{Chown, Create, Open, Remove, Tmpfile, Truncate, Write};
+    const PATHS: [&str; 8] = ["a", "b", "c", "d/b", "x/a", "x/b", "d/x/a", "d"];
+    let paths: Vec<&str> = PATHS.into_iter().filter(|_| below(3) > 0).chain(["x/a"]).collect();
+    let mut script: FileScript = "mkdir d/x".parse().expect("it is a script");
+    for _ in 0..40 {
+        let (path, other) = (paths[below(paths.len())].into(), paths[below(paths.len())].into());
+        let change = [Write(below(10) as u64), Write(0), Truncate(2), Chown][below(4)];
+        let step = match below(20) {
+            0 => {
+                script.0.push(FileStep::Event(PairEvent::Restart));
+                FileStep::Resync(u32::MAX)
+            }
+            1 => FileStep::Event(EVENTS[below(EVENTS.len())].1),
+            2 => FileStep::Event(PairEvent::Checkpoint),
+            3 | 4 => FileStep::Resync([u32::MAX, 1 + below(6) as u32][below(2)]),
+            5..=7 => FileStep::On(change, OPEN.into()),
+            8 => FileStep::On(change, path),
+            9..=13 => FileStep::On([Open, Open, Remove, Remove, Create, Tmpfile][below(6)], path),
+            14 => FileStep::Between(PairAction::Link, OPEN.into(), other),
+            15 | 16 => FileStep::Between(PairAction::Link, path, other),
+            _ => FileStep::Between(PairAction::Rename, path, other),
+        };
+        script.0.push(step);
+    }
+    script
+}
+
 /// A script of many calls and faults. Each seed uses only some paths and kinds of call, so that the
 /// calls meet each other.
 pub fn drawn(seed: u64) -> FileScript {
     let mut rng = Rng::new(seed);
     let mut below = |count: usize| (rng.next_u64() % count as u64) as usize;
-    if seed.is_multiple_of(4) {
-        return churn(&mut below);
+    match seed % 4 {
+        0 => return churn(&mut below),
+        2 => return edges(&mut below),
+        _ => {}
     }
     let mut paths: Vec<&str> = MANY_PATHS.into_iter().filter(|_| below(5) < 2).collect();
     paths.extend([MANY_PATHS[below(4)], MANY_PATHS[below(6)]]);
@@ -197,7 +230,7 @@ pub fn drawn(seed: u64) -> FileScript {
             4 if below(4) == 0 => FileStep::Damage(path),
             4 => FileStep::On(PathAction::Truncate(below(16) as u64), subject),
             5..=7 => FileStep::On(PathAction::Write(below(16) as u64), subject),
-            12 if seed % 2 == 1 => FileStep::On(RARE_ACTIONS[below(RARE_ACTIONS.len())].1, subject),
+            12 if seed % 4 == 1 => FileStep::On(RARE_ACTIONS[below(RARE_ACTIONS.len())].1, subject),
             8..=12 => FileStep::On(PATH_ACTIONS[below(PATH_ACTIONS.len())].1, subject),
             _ => FileStep::Between(PAIR_ACTIONS[below(PAIR_ACTIONS.len())].1, subject, other),
         }

@@ -149,6 +149,9 @@ impl ResyncSource {
         if first.root == place.root || !self.places.status(first)?.is_some_and(is_same) {
             return Ok(());
         }
+        let [first, place] = [first, place].map(|at| {
+            format!("`{}` in directory {}", at.path.escape_ascii(), u16::from(at.root) + 1)
+        });
         Err(io::Error::other(format!(
             "{first} and {place} are hard links between two replicated directories, which cannot \
              be replicated: replace one of them with a copy"
