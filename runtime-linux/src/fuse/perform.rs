@@ -70,7 +70,7 @@ impl ServedFiles {
                 let made = make_node(&directory, &entry.name, &fresh, rdev);
                 accept(made, Errno::EXIST, resent)?;
                 let outcome = self.made(operation, &directory, &entry, &fresh)?;
-                self.name_file(id, outcome)
+                self.name_file(operation, id, outcome)
             }
             FileAction::MakeDirectory { entry, fresh } => {
                 let directory = self.tree.handle(entry.parent)?;
@@ -89,7 +89,7 @@ impl ServedFiles {
             }
             FileAction::Temporary { parent, fresh, id } => {
                 let outcome = self.temporary(operation, parent, &fresh)?;
-                self.name_file(Some(id), outcome)
+                self.name_file(operation, Some(id), outcome)
             }
             FileAction::Unlink { entry, directory } => self.unlink(&entry, directory, resent),
             FileAction::Rename { from, to, flags } if flags & RenameFlags::EXCHANGE.bits() != 0 => {
@@ -122,24 +122,28 @@ impl ServedFiles {
     }
 
     fn tell_time(&mut self, operation: &mut Operation, node: u64) -> Result<ActionOutcome, Errno> {
-        let time = self.stat(node)?.stx_mtime;
-        let time = FileTime { seconds: time.tv_sec, nanoseconds: time.tv_nsec };
+        let time = modified(&self.stat(node)?);
         if let Some(ReplicatedChange::SetTimes { modified, .. }) = operation.changes.first_mut() {
             *modified = Some(time);
         }
         Ok(ActionOutcome::Done)
     }
 
-    /// Records the id by which changes name a new file.
+    /// Records the id by which changes name a new file. The peer is told its time, because a file
+    /// that stays empty gets no other.
     fn name_file(
         &mut self,
+        operation: &mut Operation,
         id: Option<FileId>,
         outcome: ActionOutcome,
     ) -> Result<ActionOutcome, Errno> {
-        if let (Some(id), ActionOutcome::Entry(number, _) | ActionOutcome::Opened(number, _)) =
-            (id, &outcome)
+        if let Some(id) = id
+            && let ActionOutcome::Entry(number, about) | ActionOutcome::Opened(number, about) =
+                &outcome
         {
             self.tree.set_file(*number, id)?;
+            let (target, modified) = (AttributeTarget::Id(id), Some(modified(about)));
+            operation.changes.push(ReplicatedChange::SetTimes { target, accessed: None, modified });
         }
         Ok(outcome)
     }
@@ -529,16 +533,10 @@ impl ServedFiles {
         let handle = self.tree.handle(node)?;
         act(&path_of(&handle))
     }
+}
 
-    /// How changes of attributes name a node: by its place, or by its id if it has no name.
-    pub(super) fn target(&mut self, node: u64) -> Option<AttributeTarget> {
-        if let Some(location) = self.tree.location(node) {
-            return Some(AttributeTarget::Path(location));
-        }
-        // Something without a name that is no file is gone for everyone but its present users.
-        let is_file = self.tree.kind(node) == Ok(REGULAR);
-        is_file.then(|| self.tree.file(node).ok().map(AttributeTarget::Id)).flatten()
-    }
+const fn modified(about: &Statx) -> FileTime {
+    FileTime { seconds: about.stx_mtime.tv_sec, nanoseconds: about.stx_mtime.tv_nsec }
 }
 
 /// Takes the error `done` for success if the request is a repeated one: it was carried out before.

@@ -159,6 +159,24 @@ impl ServedFiles {
         Ok(operation)
     }
 
+    /// How changes of attributes name a node: by its place, or by its id if it has no name.
+    pub(super) fn target(&mut self, node: u64) -> Option<AttributeTarget> {
+        if let Some(location) = self.tree.location(node) {
+            return Some(AttributeTarget::Path(location));
+        }
+        let is_file = self.tree.kind(node) == Ok(REGULAR);
+        is_file.then(|| self.tree.file(node).ok().map(AttributeTarget::Id)).flatten()
+    }
+
+    /// The same for a request. Something that is no file and has no name is gone for everyone but
+    /// its users. If it still has a hard link that is not known here, it must not change.
+    fn changed_target(&mut self, node: u64) -> Result<Option<AttributeTarget>, Errno> {
+        match self.target(node) {
+            None if self.stat(node)?.stx_nlink > 0 => Err(Errno::STALE),
+            target => Ok(target),
+        }
+    }
+
     /// The regular file from which `action` takes a name. Its id comes first if that is the last
     /// known name: the file may still be in use.
     fn loses_name(&mut self, action: &FileAction) -> Option<(Option<FileId>, UnlinkedFile)> {
@@ -200,21 +218,21 @@ impl ServedFiles {
                 let name: Box<[u8]> = reader.name()?.into();
                 let value: Box<[u8]> = reader.take(size as usize)?.into();
                 let kill = more & SETXATTR_ACL_KILL_SGID != 0;
-                let changes =
-                    Vec::from_iter(self.target(node).map(|target| ReplicatedChange::SetXattr {
+                let changes = Vec::from_iter(self.changed_target(node)?.map(|target| {
+                    ReplicatedChange::SetXattr {
                         target,
                         name: name.to_vec(),
                         value: value.to_vec(),
-                    }));
+                    }
+                }));
                 let action = FileAction::SetXattr { node, name, value, flags, kill };
                 Ok(OperationDraft::new(action, changes).on(node, None))
             }
             op::REMOVEXATTR => {
                 let name: Box<[u8]> = reader.name()?.into();
                 let changes =
-                    Vec::from_iter(self.target(node).map(|target| ReplicatedChange::RemoveXattr {
-                        target,
-                        name: name.to_vec(),
+                    Vec::from_iter(self.changed_target(node)?.map(|target| {
+                        ReplicatedChange::RemoveXattr { target, name: name.to_vec() }
                     }));
                 Ok(OperationDraft::new(FileAction::RemoveXattr { node, name }, changes)
                     .on(node, None))
@@ -279,7 +297,7 @@ impl ServedFiles {
         if let Some(size) = new.size {
             changes.push(ReplicatedChange::Truncate { id: self.tree.file(node)?, size });
         }
-        if let Some(target) = self.target(node) {
+        if let Some(target) = self.changed_target(node)? {
             let times = new.accessed.is_some() || new.modified.is_some();
             if new.uid.is_some() || new.gid.is_some() {
                 let target = target.clone();

@@ -321,7 +321,7 @@ impl InodeTree {
         let kind = u32::from(about.stx_mode) & KIND_MASK;
         let generation = traits::birth(about);
         if let Some(node) = self.nodes.get_mut(&number) {
-            if node.lookups > 0 || number == ROOT || node.kind == kind && !node.names.is_empty() {
+            if node.lookups > 0 || number == ROOT || node.kind == kind && node.has_name() {
                 if node.lookups == 0 && node.generation != generation {
                     node.generation = generation;
                     self.arena.set_generation(node.slot, generation)?;

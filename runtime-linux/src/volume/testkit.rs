@@ -51,13 +51,30 @@ impl Tree {
     /// Reads a tree, without what is never replicated.
     #[track_caller]
     pub(crate) fn read(root: &Path) -> Self {
+        Self::read_without(root, |_| false)
+    }
+
+    /// The same, also without the paths that are `excluded`.
+    #[track_caller]
+    pub(crate) fn read_without(root: &Path, excluded: fn(&Path) -> bool) -> Self {
         let mut tree = Self::default();
-        let mut names = HashMap::new();
-        tree.visit(root, Path::new(""), &mut names);
+        tree.visit((root, excluded), Path::new(""), &mut HashMap::new());
         tree
     }
 
-    fn visit(&mut self, root: &Path, at: &Path, names: &mut HashMap<u64, PathBuf>) {
+    /// Drops the directories that `other` lacks and that have stayed for their excluded entries.
+    pub(crate) fn without_leftovers(mut self, root: &Path, other: &Self) -> Self {
+        let is_full = |at| fs::read_dir(root.join(at)).is_ok_and(|mut it| it.next().is_some());
+        self.entries.retain(|at, _| other.entries.contains_key(at) || !is_full(at.clone()));
+        self
+    }
+
+    fn visit(
+        &mut self,
+        (root, excluded): (&Path, fn(&Path) -> bool),
+        at: &Path,
+        names: &mut HashMap<u64, PathBuf>,
+    ) {
         let path = root.join(at);
         let stat = fs::symlink_metadata(&path).expect("stat");
         let kind = stat.file_type();
@@ -91,8 +108,8 @@ impl Tree {
             for name in entries {
                 let hidden =
                     at.as_os_str().is_empty() && (name == ".havre" || name == "lost+found");
-                if !hidden {
-                    self.visit(root, &at.join(name), names);
+                if !hidden && !excluded(&at.join(&name)) {
+                    self.visit((root, excluded), &at.join(name), names);
                 }
             }
         }

@@ -15,6 +15,7 @@ mod quarantine;
 mod random;
 mod resync;
 mod returning;
+mod scripts;
 mod source;
 mod strangers;
 mod times;

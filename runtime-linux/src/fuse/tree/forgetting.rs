@@ -23,9 +23,15 @@ pub(in crate::fuse) struct DroppedInode {
 }
 
 impl FileInode {
-    const fn is_used(&self) -> bool {
-        let awaits_times = self.times.are_noted() && !self.names.is_empty();
-        self.lookups > 0 || self.children > 0 || self.held > 0 || awaits_times
+    fn is_used(&self) -> bool {
+        let awaits_times = || self.times.are_noted() && self.has_name();
+        self.lookups > 0 || self.children > 0 || self.held > 0 || awaits_times()
+    }
+
+    /// A file may have hard links that the kernel has never looked up.
+    pub(super) fn has_name(&self) -> bool {
+        let links = || self.handle.as_ref().and_then(|file| rustix::fs::fstat(&**file).ok());
+        !self.names.is_empty() || links().is_some_and(|it| it.st_nlink > self.stowed.into())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    os::unix::fs::FileExt as _,
+    os::unix::fs::{FileExt as _, PermissionsExt as _},
 };
 
 use havre_core::{
@@ -142,4 +142,25 @@ fn a_directory_that_is_replicated_from_now_on_is_copied() {
     pair.rejoin();
     assert_eq!(fs::read(more[1].path().join("g")).expect("copied"), b"there before");
     pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn an_open_pipe_that_has_lost_its_known_name_does_not_change_under_its_other_one() {
+    need::root();
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    let [known, other] = ["known", "other"].map(|name| pair.source.path(name));
+    rustix::fs::mkfifoat(rustix::fs::CWD, &known, rustix::fs::Mode::RWXU).expect("mkfifo");
+    fs::hard_link(&known, other).expect("link");
+    pair.source.boot();
+    pair.serve();
+    pair.admit(true);
+    pair.follow();
+    pair.in_sync();
+    let pipe = File::options().read(true).write(true).open(&known).expect("open");
+    pipe.set_permissions(fs::Permissions::from_mode(0o600)).expect("it has a name");
+    fs::remove_file(&known).expect("unlink");
+    let refused = pipe.set_permissions(fs::Permissions::from_mode(0o666));
+    drop(pipe);
+    pair.assert_equal_at_the_end();
+    assert_eq!(refused.map_err(|it| it.kind()), Err(std::io::ErrorKind::StaleNetworkFileHandle));
 }
