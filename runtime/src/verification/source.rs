@@ -35,8 +35,8 @@ use crate::{cli::bytes, volume::helper::HelperThread};
 /// Questions that are open at once in a run at full speed.
 const OPEN_MAX: usize = 4;
 /// A scheduled run rests this many times as long as it has read, but no longer than [`REST_MAX`].
-const REST_FACTOR: u32 = 30;
-const REST_MAX: Duration = Duration::from_secs(30);
+const REST_FACTOR: u32 = 60;
+const REST_MAX: Duration = Duration::from_mins(1);
 /// Time in sync before a run begins by itself: after a resync the disks have enough to do.
 const START_DELAY: Duration = Duration::from_mins(10);
 const PUBLISH_PERIOD: Duration = Duration::from_millis(200);
