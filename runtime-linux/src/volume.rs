@@ -5,8 +5,10 @@
 //! [`VolumeNews`](havre_core::effect::VolumeNews). What it must mark, ship and wait for is decided
 //! by the machines of `havre_core::replication`, and what happens to files by `havre_replication`.
 
+mod detached;
 mod elsewhere;
 pub mod fs;
+mod handles;
 mod label;
 pub mod marklog;
 mod mounting;

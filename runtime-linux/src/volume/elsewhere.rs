@@ -12,13 +12,14 @@ use std::{
     os::fd::{AsFd as _, OwnedFd},
     path::{Path, PathBuf},
     sync::{
-        Condvar, Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard, PoisonError,
         mpsc::{RecvTimeoutError, sync_channel},
     },
     time::Duration,
 };
 
 use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
     fs::{CWD, Mode, OFlags, ResolveFlags, fstatvfs},
     io::Errno,
     mount::{
@@ -34,17 +35,24 @@ use super::{
         resolved,
     },
 };
-use crate::{fuse, namespace};
+use crate::{fuse, namespace, waker::Waker};
 
 /// Longest wait until copies are unmounted: a path elsewhere may lead through a file system that
 /// does not answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Ends [`spread`] for good, from another thread: after that nothing is mounted any more.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct CoveringHalt {
     halted: Mutex<bool>,
-    changed: Condvar,
+    /// Without it, a rest lasts its whole span.
+    waker: Option<Waker>,
+}
+
+impl Default for CoveringHalt {
+    fn default() -> Self {
+        Self { halted: Mutex::new(false), waker: Waker::new().ok() }
+    }
 }
 
 impl CoveringHalt {
@@ -54,17 +62,20 @@ impl CoveringHalt {
 
     pub(super) fn halt(&self) {
         *self.lock() = true;
-        self.changed.notify_all();
+        self.waker.iter().for_each(Waker::wake);
     }
 
     pub(super) fn is_halted(&self) -> bool {
         *self.lock()
     }
 
-    /// Waits for `span` or until the halt; returns whether it was halted.
-    pub(super) fn rest(&self, span: Duration) -> bool {
-        let rested = self.changed.wait_timeout_while(self.lock(), span, |halted| !*halted);
-        *rested.unwrap_or_else(PoisonError::into_inner).0
+    /// Waits for `span`, for the halt, or for a change of the open list of mounts; returns whether
+    /// that has changed.
+    pub(super) fn rest(&self, span: Duration, mounts: Option<&File>) -> bool {
+        let changes = mounts.iter().map(|list| PollFd::new(list, PollFlags::PRI));
+        let halt = self.waker.iter().map(|waker| PollFd::new(waker, PollFlags::IN));
+        let mut awaited: Vec<_> = changes.chain(halt).collect();
+        poll(&mut awaited, Timespec::try_from(span).ok().as_ref()) != Ok(0)
     }
 
     fn unless_halted<T>(&self, job: impl FnOnce() -> io::Result<T>) -> io::Result<T> {

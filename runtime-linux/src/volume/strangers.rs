@@ -2,19 +2,19 @@
 //!
 //! ```text
 //!   every other way to the directory is covered ([`elsewhere`])
-//!      └ who has something open beneath since before? ([`users`])     nobody: that was all
+//!      └ who has something open beneath since before? ([`users`], [`detached`])
 //!           └ their changes are watched ([`watch`]), and the files that they can map
 //!                └ a write: its place is reported, and nobody calls the two copies equal
 //!                   until all have been quiet for a while; then they are compared there
 //! ```
-//! All of this runs on a thread of its own, which also looks out for new mounts. The data path
-//! marks what was written, and compares it as it does after a cut.
+//! All of this runs on a thread of its own, which also looks out for new mounts and watches hard
+//! links that lie outside. The data path marks what was written, and compares it as after a cut.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     iter::successors,
-    os::{fd::AsFd as _, unix::ffi::OsStrExt as _},
+    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -31,17 +31,15 @@ use havre_core::{
     },
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
-use havre_replication::fs::OpenFor;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
+    detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    fs::magic_path,
     settings::VolumeSettings,
     unseen::{before_now, changed_since},
     users::{self, ForeignProcess, OwnProcesses},
-    watch::{MountWatch, NameWatch, WatchedWrite},
-    ways::{self, AccessPath, FileSystemPlace, mount_of},
+    watch::{LinkWatch, NameWatch},
+    ways::{self, AccessPath, FileSystemPlace},
 };
 use crate::{holder::HolderClient, waker::Waker};
 
@@ -180,17 +178,19 @@ struct ForeignWriterSearch {
     bare: Vec<UncoveredPath>,
     /// Paths in this namespace that were open when the directories were last covered.
     known_paths: Vec<AccessPath>,
-    /// `None`: files are compared with their [`Stamp`] instead.
-    watch: Option<MountWatch>,
+    /// Whether a later mount has led past a cover. It is not covered, because its owner could then
+    /// not unmount it. The watch lasts, because a process can use it after a lazy unmount.
+    is_exposed: bool,
     names: Option<NameWatch>,
-    /// Where watched mounts lead.
-    ways: Vec<(usize, AccessPath)>,
+    link_walk: Option<Receiver<LinkWatch>>,
+    links: Option<LinkWatch>,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set by a write; keeps the copies from being compared until all have been quiet.
     busy: Option<RecentWrites>,
     /// Who was there, as last reported.
     told: Option<ForeignWriterReport>,
-    begun: FileTime,
+    /// No unwatched path led to the directories before this moment.
+    unwatched_since: FileTime,
     halt: Arc<CoveringHalt>,
     waker: Arc<Waker>,
     places: ReplicatedDirectories,
@@ -205,6 +205,8 @@ struct ObservedWrites {
     /// Those of `files` that are directories under a new name.
     trees: BTreeSet<FileAt>,
     by: BTreeSet<u32>,
+    /// Whether a hard link outside the replicated directories was used.
+    is_by_link: bool,
 }
 
 struct RecentWrites {
@@ -230,13 +232,14 @@ impl ForeignWriterSearch {
             users: Vec::new(),
             bare: Vec::new(),
             known_paths: Vec::new(),
-            watch: None,
+            is_exposed: false,
             names: None,
-            ways: Vec::new(),
+            link_walk: None,
+            links: None,
             stamps: BTreeMap::new(),
             busy: None,
             told: None,
-            begun: before_now(),
+            unwatched_since: before_now(),
             halt: Arc::default(),
             waker: Arc::clone(waker),
             places: places.clone(),
@@ -245,61 +248,52 @@ impl ForeignWriterSearch {
     }
 
     fn run(mut self) {
-        self.search();
-        if !self.wait_for_new_path() {
-            return;
+        let list = std::fs::File::open("/proc/self/mountinfo").ok();
+        let open = self.cover().unwrap_or_else(|error| {
+            tracing::warn!(%error, "other ways to the replicated directories stay as they are");
+            0
+        });
+        self.begin_link_walk();
+        self.look();
+        if self.has_company() || open > 0 {
+            self.look_back();
         }
-        // The path is not covered, because its owner could then not unmount it. It is watched until
-        // the data path ends, because a process can go on using it after a lazy unmount.
-        self.watch_names();
-        let mut look_at = Instant::now();
-        loop {
-            let is_halted = self.halt.rest(PERIOD);
-            if !is_halted && Instant::now() >= look_at {
-                self.users = if self.open_paths().is_empty() {
-                    users::look_again(&self.located, &self.users)
-                } else {
-                    users::look(&self.located, &self.own, || !self.halt.is_halted())
-                };
+        let mut look_at = Instant::now() + LOOK_PERIOD;
+        // The first turn sees what was mounted while the directories were covered.
+        let mut mounts_changed = true;
+        while !self.halt.is_halted() {
+            let now = before_now();
+            if mounts_changed && !self.is_exposed && self.has_new_path() {
+                self.is_exposed = true;
+                self.look();
+                self.look_back();
+            }
+            self.unwatched_since = now;
+            if Instant::now() >= look_at {
+                self.look_again();
                 look_at = Instant::now() + LOOK_PERIOD;
             }
-            let (mut writes, stamped) = (self.written(), self.stamps.clone());
-            self.modified(&mut writes);
-            // A mapping may have been written to before it was found.
-            writes.files.extend(self.stamps.keys().filter(|it| !stamped.contains_key(it)).cloned());
-            self.tell(&writes);
-            if is_halted {
-                return;
+            // Taken after the look: a process that has just gone may have written before.
+            self.report_writes();
+            if !self.has_company() && !self.is_exposed {
+                // The watch costs time at each change of the data path.
+                self.names = None;
             }
             self.present();
+            mounts_changed = self.halt.rest(PERIOD, list.as_ref());
         }
+        self.report_writes();
     }
 
-    fn watch_names(&mut self) {
-        let explain = |error: &io::Error| {
-            tracing::warn!(%error, "some changes past the replication cannot be noticed");
-        };
-        self.names =
-            self.names.take().or_else(|| NameWatch::new(&self.places).inspect_err(explain).ok());
+    fn has_company(&self) -> bool {
+        !self.users.is_empty() || !self.bare.is_empty()
     }
 
-    /// Waits until a new mount in this namespace leads past a cover; false if the data path ends.
-    fn wait_for_new_path(&mut self) -> bool {
-        let Ok(list) = std::fs::File::open("/proc/self/mountinfo") else { return false };
-        let mut has_changed = true;
-        while !self.halt.is_halted() {
-            if has_changed {
-                let open = self.open_paths();
-                if open.iter().any(|way| !self.known_paths.contains(way)) {
-                    return true;
-                }
-                self.known_paths = open;
-            }
-            self.halt.rest(PERIOD);
-            let mut changes = [PollFd::new(&list, PollFlags::PRI)];
-            has_changed = poll(&mut changes, Some(&Timespec::default())) != Ok(0);
-        }
-        false
+    /// Whether a new mount in this namespace leads past a cover.
+    fn has_new_path(&mut self) -> bool {
+        let open = self.open_paths();
+        let known = std::mem::replace(&mut self.known_paths, open);
+        self.known_paths.iter().any(|way| !known.contains(way))
     }
 
     /// The paths in this namespace by which the directories can be written past their covers.
@@ -307,36 +301,6 @@ impl ForeignWriterSearch {
         let table = ways::mounts(Path::new("/proc/self")).unwrap_or_default();
         let all = self.located.iter().flat_map(|place| place.ways(&table));
         all.filter(|way| !way.read_only && table.iter().all(|mount| !mount.hides(way))).collect()
-    }
-
-    /// Covers other paths, and watches other processes until they have gone.
-    fn search(&mut self) {
-        let open = self.cover().unwrap_or_else(|error| {
-            tracing::warn!(%error, "other ways to the replicated directories stay as they are");
-            0
-        });
-        let mut strangers = self.look();
-        if strangers || open > 0 {
-            self.look_back();
-        }
-        while strangers {
-            if self.watch_over() {
-                return;
-            }
-            // A process that has ended may have left children.
-            strangers = self.look();
-        }
-        let last = self.written();
-        self.tell(&last);
-        // The watch costs time at each change of the data path.
-        self.names = None;
-        while self.is_busy() {
-            self.present();
-            if self.halt.rest(PERIOD) {
-                return;
-            }
-        }
-        self.present();
     }
 
     fn is_busy(&self) -> bool {
@@ -358,160 +322,55 @@ impl ForeignWriterSearch {
         Ok(open)
     }
 
-    /// Reports what may have been written since the data path began, before anybody watched.
-    fn look_back(&self) {
+    /// Reports what may have been written before anybody watched.
+    fn look_back(&mut self) {
         let go_on = || !self.halt.is_halted();
-        let items = changed_since(&self.places, self.begun, go_on).unwrap_or_default();
+        let items = changed_since(&self.places, self.unwatched_since, go_on).unwrap_or_default();
         if !items.is_empty() {
-            let reason = "others could write to this copy when it was taken into use".to_owned();
+            let reason = "another path to this copy was writable and not yet watched".to_owned();
             let places = items.iter().map(|item| item.place().clone()).collect();
             self.say(ForeignWriterReport::Written { items, places, reason });
+            self.told = None;
         }
     }
 
-    /// Looks for strangers, and has their mounts watched; says whether there are any.
-    fn look(&mut self) -> bool {
-        self.users = users::look(&self.located, &self.own, || !self.halt.is_halted());
-        if self.users.is_empty() && self.bare.is_empty() {
-            return false;
+    /// Looks at every process, and watches those that can write.
+    fn look(&mut self) {
+        let go_on = || !self.halt.is_halted();
+        self.users = users::look(&self.located, &self.own, go_on);
+        self.users.extend(detached::look(&self.places, &self.own, go_on));
+        if !self.has_company() && !self.is_exposed {
+            return;
         }
-        self.watch_names();
-        if let Err(error) = self.arm() {
-            tracing::warn!(%error, "strangers' writes are known by the files' times only");
-            self.watch = None;
-        }
+        let was_watched = self.names.is_some();
+        self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
         // What they have open may have been written to before it was watched.
-        let open = self.users.iter().flat_map(|user| user.files.iter().chain(&user.mapped));
-        let open = ObservedWrites { files: open.cloned().collect(), ..ObservedWrites::default() };
-        self.modified(&mut ObservedWrites::default());
-        self.tell(&open);
-        true
+        let open = self
+            .users
+            .iter()
+            .flat_map(|user| user.files.iter().filter(|_| !was_watched).chain(&user.mapped));
+        let files = open.filter(|file| !self.stamps.contains_key(file)).cloned().collect();
+        let mut writes = ObservedWrites { files, ..ObservedWrites::default() };
+        self.modified(&mut writes);
+        self.tell(&writes);
     }
 
-    fn arm(&mut self) -> io::Result<()> {
-        let watch = MountWatch::new()?;
-        let bare = self.bare.iter().map(|bare| {
-            let inside = bare.way.at.strip_prefix("/").unwrap_or(&bare.way.at);
-            (&bare.process, bare.way.mount, bare.process.join("root").join(inside))
-        });
-        let users = self.users.iter().flat_map(|user| {
-            let link = |(mount, link): &(u64, PathBuf)| (&user.process, *mount, link.clone());
-            user.through.iter().map(link)
-        });
-        let mut ways = Vec::new();
-        for (process, mount, link) in bare.chain(users) {
-            if ways.iter().any(|(_, way): &(usize, AccessPath)| way.mount == mount) {
-                continue;
-            }
-            match watch.add(&link) {
-                Ok(()) => {
-                    let all = users::ways(&self.located, process).into_iter();
-                    ways.extend(all.filter(|(_, way)| way.mount == mount));
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => {
-                    let place = link.display();
-                    tracing::warn!(%place, %error, "writes there are known by file times only");
-                }
-            }
+    /// Forgets the processes that have gone, and finds those that have come.
+    fn look_again(&mut self) {
+        let had_company = self.has_company();
+        self.users = users::look_again(&self.located, &self.users);
+        self.bare.retain(|bare| bare.process.exists());
+        // A process that has ended may have left children.
+        let have_left = had_company && !self.has_company();
+        if have_left || self.is_exposed && !self.open_paths().is_empty() {
+            self.look();
         }
-        (self.watch, self.ways) = (Some(watch), ways);
-        Ok(())
     }
 
-    /// Watches until the strangers have gone; returns whether the data path ended first.
-    fn watch_over(&mut self) -> bool {
-        let mut look_at = Instant::now() + LOOK_PERIOD;
-        while !self.users.is_empty() || !self.bare.is_empty() {
-            self.present();
-            let halted = self.halt.rest(PERIOD);
-            if !halted && Instant::now() >= look_at {
-                self.users = users::look_again(&self.located, &self.users);
-                self.bare.retain(|bare| bare.process.exists());
-                look_at = Instant::now() + LOOK_PERIOD;
-            }
-            // Taken after the look: a process that has just gone may have written before.
-            let mut writes = self.written();
-            self.modified(&mut writes);
-            self.tell(&writes);
-            if halted {
-                return true;
-            }
-        }
-        false
-    }
-
-    /// What other processes have changed since the last call.
-    fn written(&self) -> ObservedWrites {
-        let mut writes = ObservedWrites::default();
-        let written = self.watch.iter().try_for_each(|watch| {
-            watch.take(|written| {
-                if let Some(file) = self.file(&written) {
-                    writes.files.insert(file);
-                    writes.by.insert(written.pid);
-                }
-            })
-        });
-        let named = self.names.iter().try_for_each(|watch| {
-            for change in watch.take(&self.places, |pid| self.own.writes_as(pid))? {
-                let (number, path) = &change.place;
-                if !self.places.excludes(&location(*number, path)) {
-                    writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
-                    writes.files.insert(change.place);
-                    writes.by.insert(change.pid);
-                }
-            }
-            Ok(())
-        });
-        if written.and(named).is_err() {
-            // The kernel has dropped events: anything may have been written.
-            let everything = (0..self.directories.len()).map(|number| (number, PathBuf::new()));
-            writes.files.extend(everything);
-        }
-        writes
-    }
-
-    fn file(&self, written: &WatchedWrite) -> Option<FileAt> {
-        if self.own.writes_as(written.pid) {
-            return None;
-        }
-        let mount = mount_of(&written.file).ok()?;
-        let seen = std::fs::read_link(magic_path(written.file.as_fd(), b"")).ok()?;
-        let inside = |(number, way): &(usize, AccessPath)| {
-            (way.mount == mount).then_some(())?;
-            Some((*number, way.inside(&seen)?))
-        };
-        let (number, path) = self.ways.iter().find_map(inside)?;
-        (!self.places.excludes_as(&location(number, &path), || false)).then_some((number, path))
-    }
-
-    /// Adds files that are written without being seen, if they were modified since the last call.
-    fn modified(&mut self, writes: &mut ObservedWrites) {
-        let is_watched =
-            |(mount, _): &(u64, PathBuf)| self.ways.iter().any(|(_, way)| way.mount == *mount);
-        let mut stamps = BTreeMap::new();
-        for user in &self.users {
-            let blind = self.watch.is_none() || !user.through.iter().all(is_watched);
-            let open = user.files.iter().filter(|_| blind);
-            for file in open.chain(&user.mapped) {
-                let Ok(stamp) = self.stamp(file) else { continue };
-                if self.stamps.get(file).is_some_and(|before| *before != stamp) {
-                    writes.files.insert(file.clone());
-                    writes.by.extend(user.pid());
-                }
-                stamps.insert(file.clone(), stamp);
-            }
-        }
-        self.stamps = stamps;
-    }
-
-    fn stamp(&self, (number, path): &FileAt) -> io::Result<Stamp> {
-        let file = self.places.open(&location(*number, path), OpenFor::Reading)?;
-        let file = super::fs::descriptor(&*file);
-        // Only a write to a clean page gives a mapped file a new time, so pages are cleaned here.
-        rustix::fs::fdatasync(file)?;
-        let stat = rustix::fs::fstat(file)?;
-        Ok((stat.st_mtime, stat.st_mtime_nsec, stat.st_size))
+    fn report_writes(&mut self) {
+        let mut writes = self.written();
+        self.modified(&mut writes);
+        self.tell(&writes);
     }
 
     /// Reports writes, and keeps the copies from being compared for a while.
@@ -523,7 +382,8 @@ impl ForeignWriterSearch {
         let before = self.busy.take().filter(|busy| busy.until > Instant::now());
         let reason = match before {
             // Writers that go on are reported once.
-            Some(before) if before.by == by => before.reason,
+            Some(before) if before.by == by && !by.is_empty() => before.reason,
+            _ if self.is_blind() => self.unwatchable(),
             _ if by.is_empty() => self.in_use(),
             _ => self.reason(writes),
         };
@@ -543,7 +403,7 @@ impl ForeignWriterSearch {
     /// Says who is there, if that is news.
     fn present(&mut self) {
         let busy = self.busy.as_ref().filter(|_| self.is_busy()).map(|busy| busy.reason.clone());
-        let (there, is_busy) = (!self.users.is_empty() || !self.bare.is_empty(), busy.is_some());
+        let (there, is_busy) = (self.has_company(), busy.is_some());
         let text = busy.or_else(|| there.then(|| self.in_use()));
         let report = ForeignWriterReport::Present { text, busy: is_busy };
         if self.told.as_ref() != Some(&report) {
@@ -592,7 +452,5 @@ fn name(process: &Path) -> String {
     if name.is_empty() { "a process".to_owned() } else { name.trim_end().to_owned() }
 }
 
+mod observing;
 mod wording;
-
-#[cfg(test)]
-mod tests;

@@ -45,6 +45,20 @@ impl fmt::Display for ForeignProcess {
 }
 
 impl ForeignProcess {
+    /// One of which nothing is known yet.
+    pub(super) fn new(process: PathBuf) -> Self {
+        let (name, unit, files, mapped, through, directories) = Default::default();
+        Self { process, name, unit, files, mapped, through, directories }
+    }
+
+    /// Adds its name and its service; `None` if it uses no replicated directory.
+    pub(super) fn named(mut self) -> Option<Self> {
+        self.directories.first()?;
+        let read = |name| fs::read_to_string(self.process.join(name)).unwrap_or_default();
+        (self.name, self.unit) = (read("comm").trim_end().to_owned(), unit(&read("cgroup")));
+        Some(self)
+    }
+
     pub(super) fn pid(&self) -> Option<u32> {
         pid(&self.process)
     }
@@ -66,7 +80,7 @@ impl ForeignProcess {
 pub(super) type AccessPaths = Vec<(usize, AccessPath)>;
 
 /// The processes of this daemon, which have descriptors beneath by right.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct OwnProcesses {
     /// Daemon, guard, and a holder that this release started.
     program: Option<String>,
@@ -86,7 +100,7 @@ impl OwnProcesses {
         pid == std::process::id() || self.holder == Some(pid)
     }
 
-    fn has(&self, process: &Path) -> bool {
+    pub(super) fn has(&self, process: &Path) -> bool {
         program(process) == self.program || self.holder.is_some() && pid(process) == self.holder
     }
 }
@@ -136,7 +150,7 @@ pub(super) fn look_again(
 }
 
 /// The ways that a process has to these places, and could write through.
-pub(super) fn ways(places: &[FileSystemPlace], process: &Path) -> AccessPaths {
+fn ways(places: &[FileSystemPlace], process: &Path) -> AccessPaths {
     let mounts = mounts(process).unwrap_or_default();
     let found = places.iter().map(|place| place.ways(&mounts)).enumerate();
     let found = found.flat_map(|(number, ways)| ways.into_iter().map(move |way| (number, way)));
@@ -156,15 +170,13 @@ fn program(process: &Path) -> Option<String> {
 
 /// What the process does beneath; `None`: nothing.
 fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
-    let mut user = ForeignProcess {
-        name: String::new(),
-        unit: None,
-        files: BTreeSet::new(),
-        mapped: mapped(&process, ways),
-        through: Vec::new(),
-        directories: BTreeSet::new(),
-        process,
-    };
+    let mut user = ForeignProcess::new(process);
+    for SharedMapping { device, path, .. } in shared_mappings(&user.process) {
+        let inside = |(number, way): &(usize, AccessPath)| {
+            Some((*number, way.inside(&path).filter(|_| way.device == device)?))
+        };
+        user.mapped.extend(ways.iter().find_map(inside));
+    }
     for name in ["cwd", "root"] {
         user.uses(&user.process.join(name), ways, || OFlags::RDONLY);
     }
@@ -178,13 +190,7 @@ fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
         });
     }
     user.directories.extend(user.mapped.iter().map(|(number, _)| *number));
-    if user.directories.is_empty() {
-        return None;
-    }
-    let name = fs::read_to_string(user.process.join("comm")).unwrap_or_default();
-    name.trim_end().clone_into(&mut user.name);
-    user.unit = unit(&fs::read_to_string(user.process.join("cgroup")).unwrap_or_default());
-    Some(user)
+    user.named()
 }
 
 impl ForeignProcess {
@@ -220,26 +226,29 @@ impl ForeignProcess {
 /// What the kernel appends to names that are gone.
 pub(super) const GONE: &[u8] = b" (deleted)";
 
-/// Files of which the process has a shared mapping that it can write to.
-fn mapped(process: &Path, ways: &AccessPaths) -> BTreeSet<(usize, PathBuf)> {
+/// A shared mapping of a file that a process can write to.
+pub(super) struct SharedMapping {
+    /// Leads to the file.
+    pub(super) link: PathBuf,
+    device: String,
+    path: PathBuf,
+}
+
+pub(super) fn shared_mappings(process: &Path) -> Vec<SharedMapping> {
     let maps = fs::read(process.join("maps")).unwrap_or_default();
-    let mut found = BTreeSet::new();
-    for line in maps.split(|byte| *byte == b'\n') {
+    let parse = |line: &str| {
         // Addresses, rights, offset, device, inode, path.
-        let line = String::from_utf8_lossy(line);
         let mut fields = line.split_ascii_whitespace();
-        let rights = fields.nth(1).unwrap_or_default();
-        if !(rights.contains('w') && rights.ends_with('s')) {
-            continue;
-        }
-        let Some(device) = fields.nth(1).and_then(device) else { continue };
-        let Some(path) = line.find('/').map(|at| Path::new(&line[at..])) else { continue };
-        let way = ways.iter().find_map(|(number, way)| {
-            Some((*number, way.inside(path).filter(|_| way.device == device)?))
-        });
-        found.extend(way);
-    }
-    found
+        let (start, end) = fields.next()?.split_once('-')?;
+        fields.next().filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
+        let [start, end] = [start, end].map(|address| address.trim_start_matches('0'));
+        Some(SharedMapping {
+            link: process.join(format!("map_files/{start}-{end}")),
+            device: device(fields.nth(1)?)?,
+            path: line[line.find('/')?..].into(),
+        })
+    };
+    String::from_utf8_lossy(&maps).lines().filter_map(parse).collect()
 }
 
 /// A device of `maps`, in hexadecimal numbers, as lists of mounts write it.

@@ -1,68 +1,31 @@
-//! Writes through chosen mounts: fanotify(7), which rustix lacks.
+//! Reports of the kernel on who changes a file system: fanotify(7), which rustix lacks.
 //!
-//! Only the mounts through which other processes write are watched, never the one of the data path.
-//! Shared mappings are not seen, and [`NameWatch`] sees the changes that are no writes.
+//! Writes to a shared mapping are not reported.
 
 use std::{
     io,
     os::{
-        fd::{AsRawFd as _, FromRawFd as _, OwnedFd},
+        fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd},
         unix::ffi::OsStrExt as _,
     },
-    path::Path,
 };
 
+use havre_replication::files::directories::ReplicatedDirectories;
 use rustix::io::Errno;
 
+use super::{
+    fs::{descriptor, magic_path},
+    handles::KernelHandle,
+};
+
+mod links;
 mod names;
 
+pub(super) use links::LinkWatch;
 pub(super) use names::NameWatch;
 
 /// Room for events of one call.
 const BUFFER_BYTES: usize = 64 * 1024;
-
-/// A write that somebody made.
-#[derive(Debug)]
-pub(super) struct WatchedWrite {
-    pub(super) file: OwnedFd,
-    /// By whom; zero if the process cannot be seen from here.
-    pub(super) pid: u32,
-}
-
-/// A set of watched mounts.
-#[derive(Debug)]
-pub(super) struct MountWatch(FanotifyGroup);
-
-impl MountWatch {
-    /// Makes one that watches nothing.
-    ///
-    /// # Errors
-    /// The kernel has no fanotify, or forbids it.
-    pub(super) fn new() -> io::Result<Self> {
-        FanotifyGroup::new(0).map(Self)
-    }
-
-    /// Watches the mount on which `path` is.
-    ///
-    /// # Errors
-    /// There is nothing any more, or the file system cannot be watched.
-    pub(super) fn add(&self, path: &Path) -> io::Result<()> {
-        self.0.mark(libc::FAN_MARK_MOUNT, libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE, path)
-    }
-
-    /// Tells every write since the last call.
-    ///
-    /// # Errors
-    /// Some writes may have been missed.
-    pub(super) fn take(&self, mut written: impl FnMut(WatchedWrite)) -> io::Result<()> {
-        self.0.take(|bytes| {
-            if let Some(FanotifyEvent { fd: fd @ 0.., pid, .. }) = parse(bytes) {
-                // SAFETY: the kernel has just opened it for the reader of this event.
-                written(WatchedWrite { file: unsafe { OwnedFd::from_raw_fd(fd) }, pid });
-            }
-        })
-    }
-}
 
 #[derive(Debug)]
 struct FanotifyGroup(OwnedFd);
@@ -83,10 +46,31 @@ impl FanotifyGroup {
         Ok(Self(unsafe { OwnedFd::from_raw_fd(group) }))
     }
 
-    /// Watches the mount or the file system of `path`, as `scope` says.
-    fn mark(&self, scope: libc::c_uint, events: u64, path: &Path) -> io::Result<()> {
+    /// Watches the file systems of replicated directories for changes of files, and for `more`.
+    fn of_file_systems(
+        places: &ReplicatedDirectories,
+        reports: libc::c_uint,
+        more: u64,
+    ) -> io::Result<Self> {
+        let group = Self::new(reports)?;
+        // Only its end tells of a shared mapping.
+        let events = more | libc::FAN_ATTRIB | libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
+        for root in places.roots().map(descriptor) {
+            match group.mark(events, root) {
+                // Btrfs can be watched only from its top subvolume, which need not be mounted.
+                Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                    group.mark(events, &KernelHandle::top_of_btrfs().open(root)?)?;
+                }
+                marked => marked?,
+            }
+        }
+        Ok(group)
+    }
+
+    fn mark(&self, events: u64, on: &OwnedFd) -> io::Result<()> {
+        let path = magic_path(on.as_fd(), b"");
         let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
-        let (group, flags) = (self.0.as_raw_fd(), libc::FAN_MARK_ADD | scope);
+        let (group, flags) = (self.0.as_raw_fd(), libc::FAN_MARK_ADD | libc::FAN_MARK_FILESYSTEM);
         // SAFETY: the path ends with zero and is only read.
         let result =
             unsafe { libc::fanotify_mark(group, flags, events, libc::AT_FDCWD, path.as_ptr()) };
@@ -124,7 +108,6 @@ impl FanotifyGroup {
 struct FanotifyEvent {
     len: usize,
     mask: u64,
-    fd: i32,
     /// Zero if the process cannot be seen from here.
     pid: u32,
 }
@@ -133,7 +116,12 @@ fn parse(events: &[u8]) -> Option<FanotifyEvent> {
     Some(FanotifyEvent {
         len: Some(u32::from_ne_bytes(*events.first_chunk()?) as usize).filter(|len| *len >= 24)?,
         mask: u64::from_ne_bytes(events.get(8..16)?.try_into().ok()?),
-        fd: i32::from_ne_bytes(events.get(16..20)?.try_into().ok()?),
         pid: u32::from_ne_bytes(events.get(20..24)?.try_into().ok()?),
     })
+}
+
+/// The file handle that an event carries, and what follows it.
+fn handle_of(event: &[u8]) -> Option<(KernelHandle, &[u8])> {
+    // Before it are the header of the event, that of the record, and the `fsid`.
+    KernelHandle::split_off(event.get(24 + 4 + 8..)?)
 }

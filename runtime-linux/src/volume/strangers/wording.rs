@@ -33,6 +33,14 @@ impl ForeignWriterSearch {
         used.chain(bare).collect::<Vec<_>>().join("; ")
     }
 
+    /// Why the copies count as different although nobody was seen to write.
+    pub(super) fn unwatchable(&self) -> String {
+        let paths = self.open_paths().into_iter().filter(|_| self.is_exposed).take(NAMED_MAX);
+        let paths = paths.map(|way| format!("unmount what leads to {}", way.at.display()));
+        let remedies = paths.chain(self.has_company().then(|| self.in_use()));
+        format!("this file system does not report who changes it; {}", listed(remedies))
+    }
+
     /// Who has written where, and what to do.
     pub(super) fn reason(&self, writes: &ObservedWrites) -> String {
         let place = |(number, path): &FileAt| self.directories[*number].join(path);
@@ -48,7 +56,10 @@ impl ForeignWriterSearch {
             user.map_or_else(unknown, |user| (user.to_string(), user.remedy(self.serves)))
         };
         let writers: Vec<_> = writes.by.iter().take(NAMED_MAX).map(writer).collect();
-        let remedies: BTreeSet<_> = writers.iter().map(|(_, remedy)| remedy).collect();
+        let mut remedies: BTreeSet<_> = writers.iter().map(|(_, remedy)| &**remedy).collect();
+        if writes.is_by_link {
+            remedies = ["replace the hard links outside the directory with copies"].into();
+        }
         format!(
             "{} wrote to {} past the replication: {}; the two copies are compared there when \
              nobody has done so for {} s",

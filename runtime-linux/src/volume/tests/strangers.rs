@@ -3,6 +3,7 @@
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
 };
 
@@ -266,33 +267,119 @@ fn a_hard_link_between_two_replicated_directories_is_named_and_never_in_sync() {
     drop(pair);
 }
 
+/// Gives the source a directory with the file `f`, which is the only entry of its parent.
+fn with_parent(pair: &mut Pair, parent: &Path) {
+    pair.source.dir = parent.join("data");
+    fs::create_dir_all(&pair.source.dir).expect("mkdir");
+    pair.source.settings.rfs.directories[0].dir = pair.source.dir.clone();
+    write_synced(&pair.source.path("f"), b"old\n");
+}
+
 #[test]
 fn a_write_through_a_later_bind_mount_of_the_parent_is_compared_also_after_a_lazy_unmount() {
     need::root();
     let mut pair = watchful();
     let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
-    pair.source.dir = parent.path().join("data");
-    fs::create_dir(&pair.source.dir).expect("mkdir");
-    pair.source.settings.rfs.directories[0].dir = pair.source.dir.clone();
-    write_synced(&pair.source.path("f"), b"old\n");
+    with_parent(&mut pair, parent.path());
     begin(&mut pair);
     assert_eq!(fs::read(pair.source.path("f")).expect("read"), b"old\n");
-    rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
     let mut shell = Shell::start("sh", &[]);
-    shell.keep(&format!("cd {}/data", view.path().display()));
-    // The shell writes until the watch has begun.
-    let writer =
-        "{ for n in $(seq 600); do echo new >f; [ ! -e stop ] || break; sleep 0.1; done & }";
-    shell.keep(writer);
-    pair.source.wait_lost();
-    shell.keep("touch stop; wait");
+    shell.keep("true");
+    rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
+    shell.keep(&format!("cd {}/data && echo new >f", view.path().display()));
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
     crate::fuse::unmount(view.path()).expect("unmount");
-    pair.solo();
-    pair.admit(false);
-    pair.follow();
-    pair.in_sync();
     shell.keep("echo last >f");
     resync_after_loss(&mut pair);
     assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"last\n");
     until("the new content", || fs::read(pair.source.path("f")).is_ok_and(|it| it == b"last\n"));
+}
+
+#[test]
+fn a_mount_that_was_unmounted_lazily_before_the_start_is_watched() {
+    need::root();
+    let uses = [
+        ("cd VIEW/data", "echo new >f"),
+        ("cd VIEW", "echo new >data/f"),
+        ("exec 5>VIEW/data/f", "echo new >&5"),
+    ];
+    for (hold, write) in uses {
+        let mut pair = watchful();
+        let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
+        with_parent(&mut pair, parent.path());
+        rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
+        let mut shell = Shell::start("sh", &[]);
+        shell.keep(&hold.replace("VIEW", &view.path().display().to_string()));
+        crate::fuse::unmount(view.path()).expect("unmount");
+        begin(&mut pair);
+        shell.keep(write);
+        resync_after_loss(&mut pair);
+        assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n", "{hold}");
+    }
+}
+
+#[test]
+fn a_write_through_a_hard_link_outside_the_directory_is_compared() {
+    need::root();
+    let mut pair = watchful();
+    let parent = tempdir().expect("tempdir");
+    with_parent(&mut pair, parent.path());
+    let outside = parent.path().join("outside");
+    fs::hard_link(pair.source.path("f"), &outside).expect("link");
+    begin(&mut pair);
+    let mut shell = Shell::start("sh", &[]);
+    for (name, text) in [("f", "new"), ("renamed", "last")] {
+        fs::rename(pair.source.path("f"), pair.source.path(name)).expect("rename");
+        shell.keep(&format!("echo {text} >{}", outside.display()));
+        resync_after_loss(&mut pair);
+        assert_eq!(fs::read_to_string(pair.target.path(name)).expect("there").trim(), text);
+    }
+}
+
+/// Runs a test on a directory of a file system that `mount` mounts at `$m`, below `$t`.
+fn on_file_system(mount: &str, test: impl FnOnce(&mut Pair, &mut Shell)) {
+    let (mut pair, top) = (watchful(), tempdir().expect("tempdir"));
+    let (mut shell, at) = (Shell::start("sh", &[]), top.path().join("m"));
+    shell.keep(&format!("t={}; m=$t/m; mkdir $m && {mount}", top.path().display()));
+    with_parent(&mut pair, &at);
+    shell.keep("cd $m/data");
+    let tested = catch_unwind(AssertUnwindSafe(|| test(&mut pair, &mut shell)));
+    drop((shell, pair));
+    crate::fuse::unmount(&at).expect("unmount");
+    tested.unwrap_or_else(|panic| resume_unwind(panic));
+}
+
+#[test]
+fn a_rename_past_the_mount_is_noticed_in_a_btrfs_subvolume() {
+    need::root();
+    need::programs(&["mkfs.btrfs"]);
+    let mount = "truncate -s 512M $t/disk && mkfs.btrfs -q $t/disk >&2 && mount $t/disk $m && \
+        btrfs subvolume create $m/data >&2";
+    on_file_system(mount, |pair, shell| {
+        begin(pair);
+        shell.keep("mv f g");
+        resync_after_loss(pair);
+        assert!(pair.target.path("g").exists() && !pair.target.path("f").exists());
+    });
+}
+
+#[test]
+fn no_secondary_is_admitted_while_another_process_can_write_unseen() {
+    need::root();
+    let mount = "mkdir $t/l $t/u $t/w && \
+        mount -t overlay o -o lowerdir=$t/l,upperdir=$t/u,workdir=$t/w $m";
+    on_file_system(mount, |pair, shell| {
+        pair.source.boot();
+        pair.serve();
+        pair.source.wait(|news| match news {
+            VolumeNews::Trouble { reason } => reason.contains("does not report").then_some(()),
+            _ => None,
+        });
+        shell.keep("mv f g; cd /");
+        pair.admit(false);
+        pair.follow();
+        pair.in_sync();
+        assert!(pair.target.path("g").exists());
+    });
 }

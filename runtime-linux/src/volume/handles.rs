@@ -1,0 +1,87 @@
+//! File handles, which name a file whatever path or mount it was reached by. rustix lacks them.
+
+use std::{
+    io,
+    os::{
+        fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd},
+        unix::ffi::OsStrExt as _,
+    },
+    path::PathBuf,
+};
+
+use havre_core::replication::record::Location;
+use havre_replication::{files::directories::ReplicatedDirectories, fs::OpenFor};
+use rustix::fs::OFlags;
+
+use super::fs::{descriptor, magic_path};
+
+/// Bytes of a `struct file_handle` before the handle itself: its length and its type.
+const HEADER_BYTES: usize = 8;
+
+/// A `struct file_handle`.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct KernelHandle(Vec<u8>);
+
+impl KernelHandle {
+    pub(super) fn of(file: &OwnedFd) -> io::Result<Self> {
+        let mut bytes = libc::MAX_HANDLE_SZ.to_ne_bytes().to_vec();
+        bytes.resize(HEADER_BYTES + libc::MAX_HANDLE_SZ as usize, 0);
+        let (file, room, mut mount) = (file.as_raw_fd(), bytes.as_mut_ptr().cast(), 0);
+        // SAFETY: the buffer is as long as its header says, and the path ends with zero.
+        let result = unsafe {
+            libc::name_to_handle_at(file, c"".as_ptr(), room, &raw mut mount, libc::AT_EMPTY_PATH)
+        };
+        if result != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(Self::split_off(&bytes).ok_or(io::ErrorKind::InvalidData)?.0)
+    }
+
+    /// The top directory of the top subvolume of any Btrfs: `struct btrfs_fid` without a parent.
+    pub(super) fn top_of_btrfs() -> Self {
+        let (length, kind, inode, subvolume) = (20u32, 0x4du32, 256u64, 5u64);
+        let header = [length, kind].map(u32::to_ne_bytes).concat();
+        Self([header, [inode, subvolume].map(u64::to_ne_bytes).concat(), vec![0; 4]].concat())
+    }
+
+    /// The handle with which `bytes` begin, and what follows it.
+    pub(super) fn split_off(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let length = HEADER_BYTES + u32::from_ne_bytes(*bytes.first_chunk()?) as usize;
+        let (handle, rest) = bytes.split_at_checked(length)?;
+        Some((Self(handle.to_vec()), rest))
+    }
+
+    /// Reaches the file through the mount on which `beside` is open, even if it lies outside.
+    pub(super) fn open(&self, beside: &OwnedFd) -> io::Result<OwnedFd> {
+        let flags = (OFlags::PATH | OFlags::CLOEXEC).bits().cast_signed();
+        let handle = self.0.as_ptr().cast_mut().cast();
+        // SAFETY: the handle is as long as it says, and the kernel only reads it.
+        let file = unsafe { libc::open_by_handle_at(beside.as_raw_fd(), handle, flags) };
+        if file < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        // SAFETY: the kernel has just made the descriptor, and nobody else has it.
+        Ok(unsafe { OwnedFd::from_raw_fd(file) })
+    }
+
+    /// The number of the replicated directory in which the file is now, and its path there. `None`
+    /// if it is gone, or outside the replicated directories.
+    pub(super) fn find(&self, places: &ReplicatedDirectories) -> Option<(usize, PathBuf)> {
+        let identity =
+            |file: &OwnedFd| rustix::fs::fstat(file).ok().map(|it| (it.st_dev, it.st_ino));
+        places.roots().zip(0..=u8::MAX).find_map(|(root, number)| {
+            let file = self.open(descriptor(root)).ok()?;
+            let path = path_of(&file)?;
+            let inside = path.strip_prefix(path_of(descriptor(root))?).ok()?;
+            // The kernel shows a place outside a detached mount as the top of that mount.
+            let place = Location::new(number, inside.as_os_str().as_bytes());
+            let there = places.open(&place, OpenFor::Status).ok()?;
+            (identity(descriptor(&*there)) == identity(&file))
+                .then(|| (number.into(), inside.into()))
+        })
+    }
+}
+
+pub(super) fn path_of(file: &OwnedFd) -> Option<PathBuf> {
+    std::fs::read_link(magic_path(file.as_fd(), b"")).ok()
+}

@@ -1,0 +1,95 @@
+//! Takes from the watches what other processes have changed.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    io,
+    os::unix::ffi::OsStringExt as _,
+    path::PathBuf,
+    sync::{Arc, mpsc::channel},
+};
+
+use havre_replication::fs::OpenFor;
+
+use super::{FileAt, ForeignWriterSearch, ObservedWrites, Stamp, location};
+use crate::volume::{fs::descriptor, watch::LinkWatch};
+
+impl ForeignWriterSearch {
+    /// The walk has a thread of its own, because the first report must not wait for it.
+    pub(super) fn begin_link_walk(&mut self) {
+        let (places, own, halt) = (self.places.clone(), self.own.clone(), Arc::clone(&self.halt));
+        let (found, link_walk) = channel();
+        self.link_walk = Some(link_walk);
+        let explain = |error| tracing::warn!(%error, "hard links from outside cannot be watched");
+        let walk = move || match LinkWatch::begin(&places, own, || !halt.is_halted()) {
+            // The search may have ended.
+            Ok(watch) => drop(watch.map(|watch| found.send(watch))),
+            Err(error) => explain(error),
+        };
+        let _ = std::thread::Builder::new().name("havre-links".into()).spawn(walk).map_err(explain);
+    }
+
+    /// What other processes have changed since the last call.
+    pub(super) fn written(&mut self) -> ObservedWrites {
+        let mut writes = ObservedWrites::default();
+        let named = self.names.iter().try_for_each(|watch| -> io::Result<()> {
+            for change in watch.take(&self.places, |pid| self.own.writes_as(pid))? {
+                let (number, path) = &change.place;
+                if !self.places.excludes(&location(*number, path)) {
+                    writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
+                    writes.files.insert(change.place);
+                    writes.by.insert(change.pid);
+                }
+            }
+            Ok(())
+        });
+        if let Some(watch) = self.link_walk.as_ref().and_then(|walk| walk.try_recv().ok()) {
+            self.links = Some(watch);
+        }
+        let linked = self.links.iter_mut().try_for_each(|watch| {
+            for (place, pid) in watch.take(&self.places)? {
+                writes.files.insert((place.root.into(), OsString::from_vec(place.path).into()));
+                writes.by.insert(pid);
+                writes.is_by_link = true;
+            }
+            Ok(())
+        });
+        // If events were dropped, or the kernel reports none, anything may have been written.
+        if named.and(linked).is_err() || self.is_blind() {
+            let everything = (0..self.directories.len()).map(|number| (number, PathBuf::new()));
+            writes.files.extend(everything);
+        }
+        writes
+    }
+
+    /// Whether others can change the directories without being seen.
+    pub(super) fn is_blind(&self) -> bool {
+        let is_open = || self.is_exposed && !self.open_paths().is_empty();
+        self.names.is_none() && (self.has_company() || is_open())
+    }
+
+    /// Adds the mapped files that were modified since the last call: no watch sees their changes.
+    pub(super) fn modified(&mut self, writes: &mut ObservedWrites) {
+        let mut stamps = BTreeMap::new();
+        for user in &self.users {
+            for file in &user.mapped {
+                let Ok(stamp) = self.stamp(file) else { continue };
+                if self.stamps.get(file).is_some_and(|before| *before != stamp) {
+                    writes.files.insert(file.clone());
+                    writes.by.extend(user.pid());
+                }
+                stamps.insert(file.clone(), stamp);
+            }
+        }
+        self.stamps = stamps;
+    }
+
+    fn stamp(&self, (number, path): &FileAt) -> io::Result<Stamp> {
+        let file = self.places.open(&location(*number, path), OpenFor::Reading)?;
+        let file = descriptor(&*file);
+        // Only a write to a clean page gives a mapped file a new time, so pages are cleaned here.
+        rustix::fs::fdatasync(file)?;
+        let stat = rustix::fs::fstat(file)?;
+        Ok((stat.st_mtime, stat.st_mtime_nsec, stat.st_size))
+    }
+}
