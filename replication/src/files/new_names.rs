@@ -74,7 +74,7 @@ impl NewNames {
         if !mutant::active(Mutant::FileFailedSyncIgnored)
             && self.unsynced.insert(root, None).is_none()
         {
-            tracing::warn!(%error, "a hard link cannot be synced: a resync would compare all files");
+            tracing::warn!(%error, "a hard link cannot be synced: all files count as changed");
         }
     }
 

@@ -1,22 +1,26 @@
-//! Finds processes that can write to a replicated directory through a mount that is not in their
-//! list of mounts: it was unmounted lazily, or belongs to a namespace that they have left.
-//!
-//! Such a mount cannot be covered, and its paths say nothing. File handles tell where it leads.
+//! Finds processes that can write to a replicated directory although their paths do not show it.
+//! They use a hard link outside it, or a mount that is not in their list because it was unmounted
+//! lazily or belongs to a namespace that they have left. File handles tell where these lead.
 
 use std::{
     collections::BTreeSet,
+    ffi::OsString,
     fs, io,
-    os::{fd::OwnedFd, unix::fs::PermissionsExt as _},
+    os::{
+        fd::OwnedFd,
+        unix::{ffi::OsStringExt as _, fs::PermissionsExt as _},
+    },
     path::{Path, PathBuf},
 };
 
 use havre_replication::files::directories::ReplicatedDirectories;
-use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatVfsMountFlags, Statx, StatxFlags};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatVfsMountFlags, StatxFlags};
 
 use super::{
     fs::descriptor,
     handles::{KernelHandle, path_of},
     users::{ForeignProcess, OwnProcesses, shared_mappings},
+    watch::LinkWatch,
     ways::{mount_of, mounts, processes},
 };
 
@@ -24,18 +28,20 @@ use super::{
 pub(super) fn look(
     places: &ReplicatedDirectories,
     own: &OwnProcesses,
+    mut outside: Option<&mut LinkWatch>,
     go_on: impl Fn() -> bool,
 ) -> Vec<ForeignProcess> {
     let device = |root| rustix::fs::fstat(descriptor(root)).ok().map(|it| it.st_dev);
     let devices: BTreeSet<u64> = places.roots().filter_map(device).collect();
     let others = processes().take_while(|_| go_on()).filter(|process| !own.has(process));
-    others.filter_map(|process| user(process, places, &devices)).collect()
+    others.filter_map(|process| user(process, places, &devices, outside.as_deref_mut())).collect()
 }
 
 fn user(
     process: PathBuf,
     places: &ReplicatedDirectories,
     devices: &BTreeSet<u64>,
+    mut outside: Option<&mut LinkWatch>,
 ) -> Option<ForeignProcess> {
     let open = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
     let links: Vec<PathBuf> = ["cwd", "root"]
@@ -55,46 +61,46 @@ fn user(
             continue;
         }
         let listed = listed.get_or_insert_with(|| mounts(&user.process).unwrap_or_default());
-        if listed.iter().all(|mount| mount.id != about.stx_mnt_id)
-            && note(&mut user, places, &link, &about).is_ok_and(|can_write| can_write)
-        {
-            user.through.push((about.stx_mnt_id, link));
+        let is_unlisted = listed.iter().all(|mount| mount.id != about.stx_mnt_id);
+        match FileType::from_raw_mode(about.stx_mode.into()) {
+            FileType::Directory if is_unlisted => {
+                user.directories.extend(reached_from(&link, places).unwrap_or_default());
+            }
+            FileType::RegularFile if is_unlisted || outside.is_some() => {
+                let Some(handle) = writable(&link) else { continue };
+                let file = is_unlisted.then(|| handle.find(places)).flatten().or_else(|| {
+                    let place = outside.as_mut()?.place_of(places, handle).ok()??;
+                    Some((place.root.into(), OsString::from_vec(place.path).into()))
+                });
+                user.directories.extend(file.as_ref().map(|(number, _)| *number));
+                user.mapped.extend(file);
+            }
+            _ => {}
         }
     }
     user.named()
 }
 
-/// Notes what the process can write through this link; returns whether there is anything.
-fn note(
-    user: &mut ForeignProcess,
-    places: &ReplicatedDirectories,
-    link: &Path,
-    about: &Statx,
-) -> io::Result<bool> {
-    let open = |flags| rustix::fs::open(link, flags | OFlags::CLOEXEC, Mode::empty());
-    let mut numbers = Vec::new();
-    match FileType::from_raw_mode(about.stx_mode.into()) {
-        // The mode of the link tells whether the file is open for writing.
-        FileType::RegularFile if link.symlink_metadata()?.permissions().mode() & 0o200 != 0 => {
-            let file = KernelHandle::of(&open(OFlags::PATH)?)?.find(places);
-            numbers.extend(file.as_ref().map(|(number, _)| *number));
-            user.files.extend(file.clone());
-            user.mapped.extend(file);
-        }
-        FileType::Directory => {
-            let dir = open(OFlags::DIRECTORY)?;
-            if rustix::fs::fstatvfs(&dir)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
-                return Ok(false);
-            }
-            numbers.extend(KernelHandle::of(&dir)?.find(places).map(|(number, _)| number));
-            let roots = places.roots().enumerate();
-            let open = roots.filter(|(_, root)| leads_to(&dir, descriptor(*root)) == Some(true));
-            numbers.extend(open.map(|(number, _)| number));
-        }
-        _ => {}
+fn open(link: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+    Ok(rustix::fs::open(link, flags | OFlags::CLOEXEC, Mode::empty())?)
+}
+
+/// The file behind a link, if it is open for writing. The mode of the link tells that.
+fn writable(link: &Path) -> Option<KernelHandle> {
+    link.symlink_metadata().ok().filter(|about| about.permissions().mode() & 0o200 != 0)?;
+    open(link, OFlags::PATH).and_then(|file| KernelHandle::of(&file)).ok()
+}
+
+/// The numbers of the replicated directories that can be written from the directory behind a link.
+fn reached_from(link: &Path, places: &ReplicatedDirectories) -> io::Result<Vec<usize>> {
+    let dir = open(link, OFlags::DIRECTORY)?;
+    if rustix::fs::fstatvfs(&dir)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        return Ok(Vec::new());
     }
-    user.directories.extend(&numbers);
-    Ok(!numbers.is_empty())
+    let inside = KernelHandle::of(&dir)?.find(places).map(|(number, _)| number);
+    let roots = places.roots().enumerate();
+    let below = roots.filter(|(_, root)| leads_to(&dir, descriptor(*root)) == Some(true));
+    Ok(below.map(|(number, _)| number).chain(inside).collect())
 }
 
 /// Whether the mount of `dir` has the directory above `root`, and nothing lies over `root` there.

@@ -47,8 +47,8 @@ use crate::{holder::HolderClient, waker::Waker};
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// How often the writes of strangers are taken.
 const PERIOD: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
-/// How often it is looked whether strangers have gone.
-const LOOK_PERIOD: Duration = Duration::from_secs(5);
+/// How often the processes are looked at while a watch runs.
+const LOOK_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// Files reported one by one; with more, everything is.
 const FILES_MAX: usize = 1_024;
 /// Longest wait for the first report, and for the end of the search: it may be asking a file system
@@ -269,13 +269,15 @@ impl ForeignWriterSearch {
                 self.look_back();
             }
             self.unwatched_since = now;
-            if Instant::now() >= look_at {
-                self.look_again();
+            // No watch sees a new mapping, so the processes are looked at while one runs.
+            if Instant::now() >= look_at && (self.needs_watch() || self.links.is_some()) {
+                self.bare.retain(|bare| bare.process.exists());
+                self.look();
                 look_at = Instant::now() + LOOK_PERIOD;
             }
             // Taken after the look: a process that has just gone may have written before.
             self.report_writes();
-            if !self.has_company() && !self.is_exposed {
+            if !self.needs_watch() {
                 // The watch costs time at each change of the data path.
                 self.names = None;
             }
@@ -289,11 +291,17 @@ impl ForeignWriterSearch {
         !self.users.is_empty() || !self.bare.is_empty()
     }
 
+    fn needs_watch(&self) -> bool {
+        self.has_company() || self.is_exposed
+    }
+
     /// Whether a new mount in this namespace leads past a cover.
     fn has_new_path(&mut self) -> bool {
         let open = self.open_paths();
-        let known = std::mem::replace(&mut self.known_paths, open);
-        self.known_paths.iter().any(|way| !known.contains(way))
+        self.known_paths.retain(|way| open.contains(way));
+        // The list may miss a line while others are taken out of it, so it is read twice.
+        let is_new = |way| !self.known_paths.contains(way) && self.open_paths().contains(way);
+        open.iter().any(is_new)
     }
 
     /// The paths in this namespace by which the directories can be written past their covers.
@@ -338,8 +346,8 @@ impl ForeignWriterSearch {
     fn look(&mut self) {
         let go_on = || !self.halt.is_halted();
         self.users = users::look(&self.located, &self.own, go_on);
-        self.users.extend(detached::look(&self.places, &self.own, go_on));
-        if !self.has_company() && !self.is_exposed {
+        self.users.extend(detached::look(&self.places, &self.own, self.links.as_mut(), go_on));
+        if !self.needs_watch() {
             return;
         }
         let was_watched = self.names.is_some();
@@ -353,18 +361,6 @@ impl ForeignWriterSearch {
         let mut writes = ObservedWrites { files, ..ObservedWrites::default() };
         self.modified(&mut writes);
         self.tell(&writes);
-    }
-
-    /// Forgets the processes that have gone, and finds those that have come.
-    fn look_again(&mut self) {
-        let had_company = self.has_company();
-        self.users = users::look_again(&self.located, &self.users);
-        self.bare.retain(|bare| bare.process.exists());
-        // A process that has ended may have left children.
-        let have_left = had_company && !self.has_company();
-        if have_left || self.is_exposed && !self.open_paths().is_empty() {
-            self.look();
-        }
     }
 
     fn report_writes(&mut self) {

@@ -27,8 +27,6 @@ pub(super) struct ForeignProcess {
     pub(super) files: BTreeSet<(usize, PathBuf)>,
     /// Files that it has mapped or can map, and so can change without a system call.
     pub(super) mapped: BTreeSet<(usize, PathBuf)>,
-    /// The mounts through which it writes, each with a link that leads to it.
-    pub(super) through: Vec<(u64, PathBuf)>,
     /// The directories that it uses.
     pub(super) directories: BTreeSet<usize>,
 }
@@ -47,8 +45,8 @@ impl fmt::Display for ForeignProcess {
 impl ForeignProcess {
     /// One of which nothing is known yet.
     pub(super) fn new(process: PathBuf) -> Self {
-        let (name, unit, files, mapped, through, directories) = Default::default();
-        Self { process, name, unit, files, mapped, through, directories }
+        let (name, unit, files, mapped, directories) = Default::default();
+        Self { process, name, unit, files, mapped, directories }
     }
 
     /// Adds its name and its service; `None` if it uses no replicated directory.
@@ -130,25 +128,6 @@ pub(super) fn look(
     users
 }
 
-/// Looks again at processes that were found.
-pub(super) fn look_again(
-    places: &[FileSystemPlace],
-    users: &[ForeignProcess],
-) -> Vec<ForeignProcess> {
-    let again = |user: &ForeignProcess| {
-        let process = user.process.clone();
-        let ways = ways(places, &process);
-        // A mount that was unmounted lazily is in no list, but still leads to the files.
-        let is_used = |(mount, link): &(u64, PathBuf)| {
-            ways.iter().all(|(_, way)| way.mount != *mount)
-                && mount_behind(link).is_ok_and(|(now, _)| now == *mount)
-        };
-        self::user(process, &ways)
-            .or_else(|| user.through.iter().any(is_used).then(|| user.clone()))
-    };
-    users.iter().filter_map(again).collect()
-}
-
 /// The ways that a process has to these places, and could write through.
 fn ways(places: &[FileSystemPlace], process: &Path) -> AccessPaths {
     let mounts = mounts(process).unwrap_or_default();
@@ -217,9 +196,6 @@ impl ForeignProcess {
             _ => return,
         }
         self.directories.insert(*number);
-        if self.through.iter().all(|(known, _)| *known != mount) {
-            self.through.push((mount, link.to_owned()));
-        }
     }
 }
 
@@ -319,23 +295,8 @@ mod tests {
         assert_eq!(files(inside.process()), Vec::<PathBuf>::new());
         assert_eq!(files(writer.process()), [PathBuf::from("file")]);
         assert_eq!(users.len(), 2, "{users:?}");
-        assert_eq!(look_again(&places, &users), users);
         drop(writer);
-        assert_eq!(look_again(&places, &users).len(), 1);
-    }
-
-    #[test]
-    fn a_process_still_counts_after_its_mount_was_unmounted_lazily() {
-        havre_harness::need::root();
-        let [place, view] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-        let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
-        rustix::mount::mount_bind(place.path(), view.path()).expect("mount");
-        let inside = Running::start(|command| command.current_dir(view.path()));
-        let users = look(&places, &OwnProcesses::with_holder(None), || true);
-        crate::fuse::unmount(view.path()).expect("unmount");
-        assert_eq!(look_again(&places, &users).len(), 1);
-        drop(inside);
-        assert_eq!(look_again(&places, &users), []);
+        assert_eq!(look(&places, &own, || true).len(), 1);
     }
 
     #[test]

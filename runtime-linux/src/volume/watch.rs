@@ -120,8 +120,16 @@ fn parse(events: &[u8]) -> Option<FanotifyEvent> {
     })
 }
 
-/// The file handle that an event carries, and what follows it.
-fn handle_of(event: &[u8]) -> Option<(KernelHandle, &[u8])> {
-    // Before it are the header of the event, that of the record, and the `fsid`.
-    KernelHandle::split_off(event.get(24 + 4 + 8..)?)
+/// The file handle in the record of this kind that follows an event, and what follows the handle.
+fn record(event: &[u8], kind: u8) -> Option<(KernelHandle, &[u8])> {
+    let mut records = event.get(24..)?;
+    loop {
+        let [own, _, length @ ..] = *records.first_chunk::<4>()?;
+        let (record, rest) = records.split_at_checked(u16::from_ne_bytes(length).max(4).into())?;
+        if own == kind {
+            // Before the handle are the header of the record and the `fsid`.
+            return KernelHandle::split_off(record.get(4 + 8..)?);
+        }
+        records = rest;
+    }
 }

@@ -474,7 +474,7 @@ static NOTREPLICATED: E = E::new("notreplicated", "What in the directory is not 
             "regexpath",
             ValueKind::Pattern,
             "",
-            "Expression on names; with `!` in front only files that match are replicated.",
+            "Expression on each name in a path; after `!`, only files that match are replicated.",
         ),
     ]);
 

@@ -146,8 +146,13 @@ impl SourceDataPath {
         let files = self.sessions[usize::from(root)].files();
         let encoded = self.files.encoder.encode(ticket, root, applied.changes());
         if encoded.needs_resync {
-            let reason = "an unreplicated file was linked or moved into the directory";
-            return self.give_up_stream(reason.into());
+            let named = applied.changes().iter().flat_map(|change| change.locations()).flatten();
+            let path = named.last().map_or(&[][..], |place| &place.path).escape_ascii();
+            let directory = self.directories[usize::from(root)].display();
+            let reason = format!(
+                "{directory}/{path} needs a resync: the secondary lacks what was moved there"
+            );
+            return self.give_up_stream(reason);
         }
         let writes = applied.changes().iter().any(|change| change.payload_len() > 0);
         let long = writes && applied.payload().len() > COPIED_BYTES_MAX;

@@ -6,6 +6,11 @@ use havre_replication::driver::SourceDriver as _;
 use super::SourceDataPath;
 use crate::volume::strangers::{self, ForeignWriterReport};
 
+/// The secondary shows why it is refused, so the reason must name the node.
+fn on_the_primary(reason: &str) -> String {
+    format!("on the primary, {reason}")
+}
+
 impl SourceDataPath {
     /// Lets no target in before it is known who writes past the mounts.
     pub(super) fn look_for_strangers(mut self) -> Self {
@@ -28,11 +33,11 @@ impl SourceDataPath {
                     }
                     self.files.changed_by_others();
                     let marks = items.into_iter().map(|item| self.files.dirty.id(item)).collect();
-                    self.tell(SourceInput::Barred { reason: Some(reason.clone()) });
+                    self.tell(SourceInput::Barred { reason: Some(on_the_primary(&reason)) });
                     self.marked(marks, reason);
                 }
                 ForeignWriterReport::Present { text, busy } => {
-                    let reason = text.clone().filter(|_| busy);
+                    let reason = text.as_deref().filter(|_| busy).map(on_the_primary);
                     self.tell(SourceInput::Barred { reason });
                     self.state.reports.events.extend(strangers::news(text, busy));
                 }

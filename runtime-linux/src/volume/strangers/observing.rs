@@ -23,7 +23,8 @@ impl ForeignWriterSearch {
         let explain = |error| tracing::warn!(%error, "hard links from outside cannot be watched");
         let walk = move || match LinkWatch::begin(&places, own, || !halt.is_halted()) {
             // The search may have ended.
-            Ok(watch) => drop(watch.map(|watch| found.send(watch))),
+            Ok(Some(watch)) => drop(found.send(watch)),
+            Ok(None) => {}
             Err(error) => explain(error),
         };
         let _ = std::thread::Builder::new().name("havre-links".into()).spawn(walk).map_err(explain);

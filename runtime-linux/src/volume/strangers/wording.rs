@@ -19,9 +19,8 @@ impl ForeignWriterSearch {
                 listed(users.iter().map(|user| user.remedy(self.serves)).collect::<BTreeSet<_>>());
             (!users.is_empty()).then(|| {
                 format!(
-                    "{} has been in use since before it was replicated, by {names}: what these \
-                     processes write there is not replicated, and spoils the copy of a secondary; \
-                     {remedies}",
+                    "{} is in use past the replication, by {names}: what these processes write \
+                     there is not replicated, and spoils the copy of a secondary; {remedies}",
                     self.directories[number].display()
                 )
             })

@@ -39,7 +39,10 @@ impl ScriptedApplication {
             }
             FileStep::On(action, path) => self.on(*action, &self.root.join(path)),
             FileStep::Between(action, from, to) => self.between(*action, from, &self.root.join(to)),
-            _ => Ok(self.open = None),
+            _ => {
+                self.open = None;
+                Ok(())
+            }
         }
     }
 
@@ -55,7 +58,8 @@ impl ScriptedApplication {
             (PathAction::Symlink, Err(_)) => symlink(format!("nowhere{}", self.count), path),
             (PathAction::Mkfifo, Err(_)) => Ok(rustix::fs::mkfifoat(CWD, path, Mode::RUSR)?),
             (PathAction::Tmpfile, Err(_)) => {
-                Ok(self.open = Some(open(OFlags::TMPFILE, path.parent().unwrap_or(path))?))
+                self.open = Some(open(OFlags::TMPFILE, path.parent().unwrap_or(path))?);
+                Ok(())
             }
             (_, Err(error)) => Err(error),
             (PathAction::Remove, Ok(kind)) if kind.is_dir() => fs::remove_dir(path),

@@ -337,6 +337,42 @@ fn a_write_through_a_hard_link_outside_the_directory_is_compared() {
     }
 }
 
+#[test]
+fn a_later_mapping_through_a_detached_mount_or_an_outside_link_is_found() {
+    need::root();
+    for is_linked in [false, true] {
+        let mut pair = watchful();
+        let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
+        with_parent(&mut pair, parent.path());
+        let mut shell = Shell::start("sh", &[]);
+        if is_linked {
+            shell.keep(&format!("cd {} && ln data/f f", parent.path().display()));
+        } else {
+            rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
+            shell.keep(&format!("cd {}/data", view.path().display()));
+            crate::fuse::unmount(view.path()).expect("unmount");
+        }
+        begin(&mut pair);
+        // What is open for reading and writing can be mapped at any time.
+        shell.keep("exec 5<>f");
+        pair.source.wait_lost();
+    }
+}
+
+#[test]
+fn a_change_of_the_link_count_from_outside_is_no_change_of_the_file() {
+    need::root();
+    let mut pair = watchful();
+    let parent = tempdir().expect("tempdir");
+    with_parent(&mut pair, parent.path());
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {} && >data/g && ln data/f data/g .", parent.path().display()));
+    begin(&mut pair);
+    shell.keep("ln f more && rm f && chmod 600 g");
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains("data/g") && !reason.contains("data/f"), "{reason}");
+}
+
 /// Runs a test on a directory of a file system that `mount` mounts at `$m`, below `$t`.
 fn on_file_system(mount: &str, test: impl FnOnce(&mut Pair, &mut Shell)) {
     let (mut pair, top) = (watchful(), tempdir().expect("tempdir"));

@@ -1,4 +1,4 @@
-//! Changes through a hard link that lies outside the replicated directories, as `cp -al` makes them.
+//! Changes through a hard link that lies outside the replicated directories (`cp -al`).
 //!
 //! No such link can be made through a mount or a cover, so one walk finds all files that have one.
 
@@ -13,17 +13,20 @@ use havre_replication::{
     fs::{InodeStatus, OpenFor, found},
 };
 
-use super::{FanotifyGroup, handle_of, parse};
+use super::{FanotifyGroup, parse, record};
 use crate::volume::{fs::descriptor, handles::KernelHandle, users::OwnProcesses};
 
 /// Entries of the walk after which the kernel's events are taken, so that they do not pile up.
 const ENTRIES_PER_TAKE: u64 = 4_096;
 
+/// An event names its file, and before that the name by which the file was reached.
+const REPORTS: libc::c_uint = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
+
 #[derive(Debug)]
 pub(in crate::volume) struct LinkWatch {
     group: FanotifyGroup,
     own: OwnProcesses,
-    /// The files with a name outside, each with a replicated name that it had at the walk.
+    /// The files with a name outside, each with the replicated name that it had last.
     files: HashMap<KernelHandle, Location>,
     /// Files that other processes have changed, and their pids.
     changed: HashSet<(KernelHandle, u32)>,
@@ -37,7 +40,7 @@ impl LinkWatch {
         go_on: impl Fn() -> bool,
     ) -> io::Result<Option<Self>> {
         // The watch comes first, so that no change is missed during the walk.
-        let group = FanotifyGroup::of_file_systems(places, libc::FAN_REPORT_FID, 0);
+        let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
         let (files, changed) = Default::default();
         let mut watch = group.map(|group| Self { group, own, files, changed });
         let (mut unmet, mut entries) = (HashMap::new(), 0);
@@ -71,28 +74,50 @@ impl LinkWatch {
 
     fn collect(&mut self) -> io::Result<()> {
         self.group.take(|bytes| {
-            let event = parse(bytes).filter(|event| !self.own.writes_as(event.pid));
-            self.changed.extend(event.and_then(|event| Some((handle_of(bytes)?.0, event.pid))));
+            let Some(event) = parse(bytes).filter(|it| !self.own.writes_as(it.pid)) else { return };
+            // The kernel reports a change of the link count as one of attributes, by no name.
+            let has_name = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).is_some();
+            if has_name || event.mask != libc::FAN_ATTRIB {
+                let file = record(bytes, libc::FAN_EVENT_INFO_TYPE_FID);
+                self.changed.extend(file.map(|(handle, _)| (handle, event.pid)));
+            }
         })
     }
 
-    /// The places that were changed since the last call, and by whom. A file that has been renamed
-    /// is reported as its whole replicated directory.
+    /// The places that were changed since the last call, and by whom.
     pub(in crate::volume) fn take(
         &mut self,
         places: &ReplicatedDirectories,
     ) -> io::Result<Vec<(Location, u32)>> {
         self.collect()?;
         let mut changes = Vec::new();
-        for (handle, pid) in self.changed.drain() {
-            let Some(place) = self.files.get(&handle) else { continue };
-            if handle_at(places, place)?.as_ref() == Some(&handle) {
-                changes.push((place.clone(), pid));
-            } else {
-                changes.push((Location::new(place.root, *b""), pid));
-            }
+        for (handle, pid) in std::mem::take(&mut self.changed) {
+            changes.extend(self.place_of(places, handle)?.map(|place| (place, pid)));
         }
         Ok(changes)
+    }
+
+    /// A replicated name of a watched file. After a rename, that costs a walk.
+    pub(in crate::volume) fn place_of(
+        &mut self,
+        places: &ReplicatedDirectories,
+        handle: KernelHandle,
+    ) -> io::Result<Option<Location>> {
+        let Some(last) = self.files.get(&handle) else { return Ok(None) };
+        let is_it = |place: &Location| {
+            handle_at(places, place).is_ok_and(|there| there.as_ref() == Some(&handle))
+        };
+        if is_it(last) {
+            return Ok(Some(last.clone()));
+        }
+        let (top, mut now) = (Location::new(last.root, *b""), None);
+        walk(places, &top, &mut |place, _| {
+            now = Some(place).filter(is_it);
+            now.is_none()
+        })?;
+        // A file that was not met stays watched: it may have moved during the walk.
+        self.files.extend(now.clone().map(|place| (handle, place)));
+        Ok(now)
     }
 }
 

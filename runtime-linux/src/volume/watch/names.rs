@@ -6,7 +6,7 @@ use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt as _, pa
 
 use havre_replication::files::directories::ReplicatedDirectories;
 
-use super::{FanotifyGroup, handle_of, parse};
+use super::{FanotifyGroup, parse, record};
 
 /// A change that somebody made in a replicated directory.
 #[derive(Debug)]
@@ -39,7 +39,9 @@ impl NameWatch {
         let (mut changes, mut directories) = (Vec::new(), HashMap::new());
         self.0.take(|bytes| {
             let Some(event) = parse(bytes).filter(|event| !is_own(event.pid)) else { return };
-            let Some((handle, rest)) = handle_of(bytes) else { return };
+            let Some((handle, rest)) = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME) else {
+                return;
+            };
             let name = OsStr::from_bytes(rest.split(|byte| *byte == 0).next().unwrap_or(rest));
             let directory = directories.entry(handle).or_insert_with_key(|it| it.find(places));
             let Some((number, directory)) = directory else { return };
