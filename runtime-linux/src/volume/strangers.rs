@@ -32,13 +32,14 @@ use havre_core::{
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
+use self::observing::OutsideLinks;
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
     settings::VolumeSettings,
     unseen::{before_now, changed_since},
     users::{self, ForeignProcess, OwnProcesses},
-    watch::{LinkWatch, NameWatch},
+    watch::NameWatch,
     ways::{self, AccessPath, FileSystemPlace},
 };
 use crate::{holder::HolderClient, waker::Waker};
@@ -182,8 +183,7 @@ struct ForeignWriterSearch {
     /// not unmount it. The watch lasts, because a process can use it after a lazy unmount.
     is_exposed: bool,
     names: Option<NameWatch>,
-    link_walk: Option<Receiver<LinkWatch>>,
-    links: Option<LinkWatch>,
+    links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set by a write; keeps the copies from being compared until all have been quiet.
     busy: Option<RecentWrites>,
@@ -234,8 +234,7 @@ impl ForeignWriterSearch {
             known_paths: Vec::new(),
             is_exposed: false,
             names: None,
-            link_walk: None,
-            links: None,
+            links: OutsideLinks::default(),
             stamps: BTreeMap::new(),
             busy: None,
             told: None,
@@ -269,8 +268,9 @@ impl ForeignWriterSearch {
                 self.look_back();
             }
             self.unwatched_since = now;
+            self.renew_link_watch();
             // No watch sees a new mapping, so the processes are looked at while one runs.
-            if Instant::now() >= look_at && (self.needs_watch() || self.links.is_some()) {
+            if Instant::now() >= look_at && (self.needs_watch() || self.links.watch.is_some()) {
                 self.bare.retain(|bare| bare.process.exists());
                 self.look();
                 look_at = Instant::now() + LOOK_PERIOD;
@@ -335,10 +335,10 @@ impl ForeignWriterSearch {
         let go_on = || !self.halt.is_halted();
         let items = changed_since(&self.places, self.unwatched_since, go_on).unwrap_or_default();
         if !items.is_empty() {
-            let reason = "another path to this copy was writable and not yet watched".to_owned();
+            let reason = self.unwatched();
             let places = items.iter().map(|item| item.place().clone()).collect();
             self.say(ForeignWriterReport::Written { items, places, reason });
-            self.told = None;
+            (self.told, self.links.is_outdated) = (None, true);
         }
     }
 
@@ -346,7 +346,12 @@ impl ForeignWriterSearch {
     fn look(&mut self) {
         let go_on = || !self.halt.is_halted();
         self.users = users::look(&self.located, &self.own, go_on);
-        self.users.extend(detached::look(&self.places, &self.own, self.links.as_mut(), go_on));
+        self.users.extend(detached::look(
+            &self.places,
+            &self.own,
+            self.links.watch.as_mut(),
+            go_on,
+        ));
         if !self.needs_watch() {
             return;
         }

@@ -300,6 +300,21 @@ mod tests {
     }
 
     #[test]
+    fn a_process_whose_first_thread_has_ended_is_found() {
+        havre_harness::need::programs(&["python3"]);
+        let place = tempfile::tempdir().expect("a directory");
+        let script = "import ctypes, threading, time\n\
+            threading.Thread(target=time.sleep, args=[60]).start()\n\
+            ctypes.CDLL(None).pthread_exit(0)";
+        let child = Command::new("python3").args(["-c", script]).current_dir(&place).spawn();
+        let inside = Running(child.expect("it is there"));
+        let has_ended = || fs::read_link(inside.process().join("cwd")).is_err();
+        crate::volume::testkit::until("the end of the first thread", has_ended);
+        let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
+        assert_eq!(look(&places, &OwnProcesses::with_holder(None), || true).len(), 1);
+    }
+
+    #[test]
     fn the_service_of_a_process_is_named_and_the_session_of_a_user_is_not() {
         assert_eq!(unit("0::/system.slice/mariadb.service\n"), Some("mariadb.service".into()));
         assert_eq!(unit("0::/user.slice/user-0.slice/session-1.scope\n"), None);

@@ -232,7 +232,17 @@ pub(super) fn processes() -> impl Iterator<Item = PathBuf> {
     let all = fs::read_dir("/proc").into_iter().flatten().flatten();
     let is_process =
         |entry: &fs::DirEntry| entry.file_name().as_bytes().iter().all(u8::is_ascii_digit);
-    all.filter(is_process).map(|entry| entry.path()).filter(|process| is_seen(process))
+    all.filter(is_process).map(|entry| entry.path()).filter(|process| is_seen(process)).map(living)
+}
+
+/// A process whose first thread has ended shows its files only under another thread.
+fn living(process: PathBuf) -> PathBuf {
+    let lives = |thread: &PathBuf| fs::read_link(thread.join("ns/mnt")).is_ok();
+    if lives(&process) {
+        return process;
+    }
+    let threads = fs::read_dir(process.join("task")).into_iter().flatten().flatten();
+    threads.map(|entry| process.with_file_name(entry.file_name())).find(lives).unwrap_or(process)
 }
 
 #[cfg(not(test))]

@@ -6,7 +6,10 @@ use std::{
     io,
     os::unix::ffi::OsStringExt as _,
     path::PathBuf,
-    sync::{Arc, mpsc::channel},
+    sync::{
+        Arc,
+        mpsc::{Receiver, TryRecvError, channel},
+    },
 };
 
 use havre_replication::fs::OpenFor;
@@ -14,26 +17,55 @@ use havre_replication::fs::OpenFor;
 use super::{FileAt, ForeignWriterSearch, ObservedWrites, Stamp, location};
 use crate::volume::{fs::descriptor, watch::LinkWatch};
 
+/// The search for files with hard links outside, and their watch.
+#[derive(Debug, Default)]
+pub(super) struct OutsideLinks {
+    pub(super) watch: Option<LinkWatch>,
+    /// Whether another process may have made such a link since the last walk began.
+    pub(super) is_outdated: bool,
+    walk: Option<Receiver<Option<LinkWatch>>>,
+    has_walked: bool,
+}
+
 impl ForeignWriterSearch {
-    /// The walk has a thread of its own, because the first report must not wait for it.
+    /// The walk has a thread of its own, because no report may wait for it.
     pub(super) fn begin_link_walk(&mut self) {
         let (places, own, halt) = (self.places.clone(), self.own.clone(), Arc::clone(&self.halt));
-        let (found, link_walk) = channel();
-        self.link_walk = Some(link_walk);
+        let (found, result) = channel();
+        (self.links.walk, self.links.is_outdated) = (Some(result), false);
         let explain = |error| tracing::warn!(%error, "hard links from outside cannot be watched");
         let walk = move || match LinkWatch::begin(&places, own, || !halt.is_halted()) {
             // The search may have ended.
-            Ok(Some(watch)) => drop(found.send(watch)),
-            Ok(None) => {}
+            Ok(watch) => drop(found.send(watch)),
             Err(error) => explain(error),
         };
         let _ = std::thread::Builder::new().name("havre-links".into()).spawn(walk).map_err(explain);
     }
 
+    /// Takes the result of a walk that has ended, and begins the next one if that is due.
+    pub(super) fn renew_link_watch(&mut self) {
+        match self.links.walk.as_ref().map(Receiver::try_recv) {
+            Some(Err(TryRecvError::Empty)) => return,
+            Some(Ok(watch)) => {
+                self.report_writes();
+                let earlier = std::mem::replace(&mut self.links.watch, watch);
+                if let Some(watch) = self.links.watch.as_mut().filter(|_| self.links.has_walked) {
+                    watch.succeed(earlier);
+                }
+                self.links.has_walked = true;
+            }
+            _ => {}
+        }
+        self.links.walk = None;
+        if self.links.is_outdated {
+            self.begin_link_walk();
+        }
+    }
+
     /// What other processes have changed since the last call.
     pub(super) fn written(&mut self) -> ObservedWrites {
         let mut writes = ObservedWrites::default();
-        let named = self.names.iter().try_for_each(|watch| -> io::Result<()> {
+        let named = self.names.iter_mut().try_for_each(|watch| -> io::Result<()> {
             for change in watch.take(&self.places, |pid| self.own.writes_as(pid))? {
                 let (number, path) = &change.place;
                 if !self.places.excludes(&location(*number, path)) {
@@ -42,12 +74,10 @@ impl ForeignWriterSearch {
                     writes.by.insert(change.pid);
                 }
             }
+            self.links.is_outdated |= std::mem::take(&mut watch.has_seen_link);
             Ok(())
         });
-        if let Some(watch) = self.link_walk.as_ref().and_then(|walk| walk.try_recv().ok()) {
-            self.links = Some(watch);
-        }
-        let linked = self.links.iter_mut().try_for_each(|watch| {
+        let linked = self.links.watch.iter_mut().try_for_each(|watch| {
             for (place, pid) in watch.take(&self.places)? {
                 writes.files.insert((place.root.into(), OsString::from_vec(place.path).into()));
                 writes.by.insert(pid);

@@ -32,6 +32,13 @@ impl ForeignWriterSearch {
         used.chain(bare).collect::<Vec<_>>().join("; ")
     }
 
+    /// Why recent changes are compared.
+    pub(super) fn unwatched(&self) -> String {
+        let path = self.open_paths().first().map(|way| way.at.display().to_string());
+        let path = path.as_deref().unwrap_or("another path");
+        format!("{path} led to this copy past the replication before it was watched")
+    }
+
     /// Why the copies count as different although nobody was seen to write.
     pub(super) fn unwatchable(&self) -> String {
         let paths = self.open_paths().into_iter().filter(|_| self.is_exposed).take(NAMED_MAX);
@@ -71,6 +78,9 @@ impl ForeignWriterSearch {
 }
 
 fn named(process: &Path) -> String {
+    if process.ends_with("0") {
+        return name(process);
+    }
     format!("{} (pid {})", name(process), process.file_name().unwrap_or_default().display())
 }
 

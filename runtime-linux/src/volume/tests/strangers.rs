@@ -331,7 +331,11 @@ fn a_write_through_a_hard_link_outside_the_directory_is_compared() {
     let mut shell = Shell::start("sh", &[]);
     for (name, text) in [("f", "new"), ("renamed", "last")] {
         fs::rename(pair.source.path("f"), pair.source.path(name)).expect("rename");
-        shell.keep(&format!("echo {text} >{}", outside.display()));
+        // This process counts as the daemon, which writes there if the link is in another module.
+        match name {
+            "f" => shell.keep(&format!("echo {text} >{}", outside.display())),
+            _ => fs::write(&outside, text).expect("write"),
+        }
         resync_after_loss(&mut pair);
         assert_eq!(fs::read_to_string(pair.target.path(name)).expect("there").trim(), text);
     }
@@ -371,6 +375,29 @@ fn a_change_of_the_link_count_from_outside_is_no_change_of_the_file() {
     shell.keep("ln f more && rm f && chmod 600 g");
     let reason = pair.source.wait_lost();
     assert!(reason.contains("data/g") && !reason.contains("data/f"), "{reason}");
+}
+
+#[test]
+fn an_outside_link_is_watched_if_its_file_was_excluded_or_the_link_is_made_later() {
+    need::root();
+    for is_later in [false, true] {
+        let mut pair = watchful();
+        let parent = tempdir().expect("tempdir");
+        with_parent(&mut pair, parent.path());
+        let mut shell = Shell::start("sh", &[]);
+        shell.keep(&format!("cd {}/data", parent.path().display()));
+        shell.keep(if is_later { "true" } else { "mv f f.tmp && ln f.tmp ../out && cd .." });
+        begin(&mut pair);
+        if is_later {
+            shell.keep("ln f ../out && cd ..");
+        } else {
+            fs::rename(pair.source.path("f.tmp"), pair.source.path("f")).expect("rename");
+        }
+        resync_after_loss(&mut pair);
+        shell.keep("echo new >out");
+        resync_after_loss(&mut pair);
+        assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
+    }
 }
 
 /// Runs a test on a directory of a file system that `mount` mounts at `$m`, below `$t`.

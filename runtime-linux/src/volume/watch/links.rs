@@ -1,6 +1,7 @@
 //! Changes through a hard link that lies outside the replicated directories (`cp -al`).
 //!
-//! No such link can be made through a mount or a cover, so one walk finds all files that have one.
+//! No such link can be made through a mount or a cover, so a walk is needed only at the start and
+//! after another process has made names.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -9,7 +10,7 @@ use std::{
 
 use havre_core::replication::record::Location;
 use havre_replication::{
-    files::{directories::ReplicatedDirectories, links::walk},
+    files::{directories::ReplicatedDirectories, exclusions::ExcludedEntries, links::walk},
     fs::{InodeStatus, OpenFor, found},
 };
 
@@ -26,9 +27,9 @@ const REPORTS: libc::c_uint = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
 pub(in crate::volume) struct LinkWatch {
     group: FanotifyGroup,
     own: OwnProcesses,
-    /// The files with a name outside, each with the replicated name that it had last.
+    /// The files with a name outside, each with the name inside that it had last.
     files: HashMap<KernelHandle, Location>,
-    /// Files that other processes have changed, and their pids.
+    /// Files that other processes have changed, and their pids; zero if that is not known.
     changed: HashSet<(KernelHandle, u32)>,
 }
 
@@ -55,12 +56,16 @@ impl LinkWatch {
             entries += 1;
             if entries % ENTRIES_PER_TAKE == 0 {
                 // The queue is unlimited, so nothing is dropped.
-                let _ = watch.as_mut().map(Self::collect);
+                let _ = watch.as_mut().map(|watch| watch.collect(places));
             }
             go_on()
         };
-        for top in places.tops() {
-            walk(places, &top, &mut visit)?;
+        // Excluded files count too, because the application can give them replicated names.
+        let root = |top: Location| Ok((places.root(top.root)?.clone(), ExcludedEntries::default()));
+        let all =
+            ReplicatedDirectories::new(places.tops().map(root).collect::<io::Result<Vec<_>>>()?);
+        for top in all.tops() {
+            walk(&all, &top, &mut visit)?;
         }
         if unmet.is_empty() {
             return Ok(None);
@@ -72,15 +77,30 @@ impl LinkWatch {
         Ok(Some(watch))
     }
 
-    fn collect(&mut self) -> io::Result<()> {
+    /// Counts the files as changed that an earlier watch did not know.
+    pub(in crate::volume) fn succeed(&mut self, earlier: Option<Self>) {
+        let known = earlier.map(|earlier| earlier.files).unwrap_or_default();
+        let new = self.files.keys().filter(|file| !known.contains_key(file));
+        self.changed.extend(new.map(|file| (file.clone(), 0)));
+    }
+
+    fn collect(&mut self, places: &ReplicatedDirectories) -> io::Result<()> {
         self.group.take(|bytes| {
-            let Some(event) = parse(bytes).filter(|it| !self.own.writes_as(it.pid)) else { return };
-            // The kernel reports a change of the link count as one of attributes, by no name.
-            let has_name = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).is_some();
-            if has_name || event.mask != libc::FAN_ATTRIB {
-                let file = record(bytes, libc::FAN_EVENT_INFO_TYPE_FID);
-                self.changed.extend(file.map(|(handle, _)| (handle, event.pid)));
-            }
+            let (Some(event), Some((file, _))) =
+                (parse(bytes), record(bytes, libc::FAN_EVENT_INFO_TYPE_FID))
+            else {
+                return;
+            };
+            let directory = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).map(|it| it.0);
+            let counts = if self.own.writes_as(event.pid) {
+                // The daemon writes through an outside link if that lies in another module.
+                self.files.contains_key(&file)
+                    && directory.is_some_and(|it| it.find(places).is_none())
+            } else {
+                // The kernel reports a change of the link count as one of attributes, by no name.
+                directory.is_some() || event.mask != libc::FAN_ATTRIB
+            };
+            self.changed.extend(counts.then_some((file, event.pid)));
         })
     }
 
@@ -89,7 +109,7 @@ impl LinkWatch {
         &mut self,
         places: &ReplicatedDirectories,
     ) -> io::Result<Vec<(Location, u32)>> {
-        self.collect()?;
+        self.collect(places)?;
         let mut changes = Vec::new();
         for (handle, pid) in std::mem::take(&mut self.changed) {
             changes.extend(self.place_of(places, handle)?.map(|place| (place, pid)));
@@ -97,7 +117,7 @@ impl LinkWatch {
         Ok(changes)
     }
 
-    /// A replicated name of a watched file. After a rename, that costs a walk.
+    /// A replicated name of a watched file. It costs a walk if the last one is gone or excluded.
     pub(in crate::volume) fn place_of(
         &mut self,
         places: &ReplicatedDirectories,
@@ -107,7 +127,7 @@ impl LinkWatch {
         let is_it = |place: &Location| {
             handle_at(places, place).is_ok_and(|there| there.as_ref() == Some(&handle))
         };
-        if is_it(last) {
+        if is_it(last) && !places.excludes(last) {
             return Ok(Some(last.clone()));
         }
         let (top, mut now) = (Location::new(last.root, *b""), None);
