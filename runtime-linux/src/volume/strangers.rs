@@ -273,6 +273,7 @@ impl ForeignWriterSearch {
             if Instant::now() >= look_at && (self.needs_watch() || self.links.watch.is_some()) {
                 self.bare.retain(|bare| bare.process.exists());
                 self.look();
+                self.look_at_other_modules();
                 look_at = Instant::now() + LOOK_PERIOD;
             }
             // Taken after the look: a process that has just gone may have written before.
@@ -382,6 +383,12 @@ impl ForeignWriterSearch {
         let by: BTreeSet<String> = writes.by.iter().map(|pid| name(&process(*pid))).collect();
         let before = self.busy.take().filter(|busy| busy.until > Instant::now());
         let reason = match before {
+            _ if let Some((here, there)) = &self.links.shared => format!(
+                "{} and {} are hard links between two modules, which overwrite each other's \
+                 writes: replace one of them with a copy",
+                here.display(),
+                there.display()
+            ),
             // Writers that go on are reported once.
             Some(before) if before.by == by && !by.is_empty() => before.reason,
             _ if self.is_blind() => self.unwatchable(),
@@ -454,4 +461,5 @@ fn name(process: &Path) -> String {
 }
 
 mod observing;
+mod other_modules;
 mod wording;

@@ -12,9 +12,12 @@ use std::{
     },
 };
 
+use havre_core::replication::record::Location;
 use havre_replication::fs::OpenFor;
 
-use super::{FileAt, ForeignWriterSearch, ObservedWrites, Stamp, location};
+use super::{
+    FileAt, ForeignWriterSearch, ObservedWrites, Stamp, location, other_modules::ServedLinks,
+};
 use crate::volume::{fs::descriptor, watch::LinkWatch};
 
 /// The search for files with hard links outside, and their watch.
@@ -25,6 +28,9 @@ pub(super) struct OutsideLinks {
     pub(super) is_outdated: bool,
     walk: Option<Receiver<Option<LinkWatch>>>,
     has_walked: bool,
+    served: Option<ServedLinks>,
+    /// Two paths of a file that another module serves too.
+    pub(super) shared: Option<(PathBuf, PathBuf)>,
 }
 
 impl ForeignWriterSearch {
@@ -53,6 +59,7 @@ impl ForeignWriterSearch {
                     watch.succeed(earlier);
                 }
                 self.links.has_walked = true;
+                self.announce_links();
             }
             _ => {}
         }
@@ -60,6 +67,23 @@ impl ForeignWriterSearch {
         if self.links.is_outdated {
             self.begin_link_walk();
         }
+    }
+
+    fn announce_links(&mut self) {
+        let met = self.links.watch.as_mut().map(|watch| std::mem::take(&mut watch.met));
+        let path =
+            |at: Location| self.directories[usize::from(at.root)].join(OsString::from_vec(at.path));
+        let files = met
+            .filter(|_| self.serves)
+            .map(|met| met.into_iter().map(|(file, at)| (file, path(at))).collect());
+        self.links.served = files.map(ServedLinks::new);
+        self.links.shared = self.links.served.as_ref().and_then(ServedLinks::shared);
+    }
+
+    /// Another module may have started. Only a new walk shows that a shared link has gone.
+    pub(super) fn look_at_other_modules(&mut self) {
+        self.links.shared = self.links.served.as_ref().and_then(ServedLinks::shared);
+        self.links.is_outdated |= self.links.shared.is_some();
     }
 
     /// What other processes have changed since the last call.
@@ -85,8 +109,8 @@ impl ForeignWriterSearch {
             }
             Ok(())
         });
-        // If events were dropped, or the kernel reports none, anything may have been written.
-        if named.and(linked).is_err() || self.is_blind() {
+        // Without all events, or beside another module's cache, anything may have been written.
+        if named.and(linked).is_err() || self.is_blind() || self.links.shared.is_some() {
             let everything = (0..self.directories.len()).map(|number| (number, PathBuf::new()));
             writes.files.extend(everything);
         }

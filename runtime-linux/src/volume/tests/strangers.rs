@@ -400,6 +400,24 @@ fn an_outside_link_is_watched_if_its_file_was_excluded_or_the_link_is_made_later
     }
 }
 
+#[test]
+fn a_hard_link_between_two_modules_is_named_until_it_is_replaced() {
+    need::root();
+    let [mut pair, mut other] = [(); 2].map(|()| watchful());
+    write_synced(&pair.source.path("f"), b"both");
+    fs::hard_link(pair.source.path("f"), other.source.path("g")).expect("link");
+    begin(&mut pair);
+    other.source.boot();
+    other.serve();
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains("/g are hard links between two modules"), "{reason}");
+    fs::remove_file(other.source.path("g")).expect("unlink");
+    pair.solo();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+}
+
 /// Runs a test on a directory of a file system that `mount` mounts at `$m`, below `$t`.
 fn on_file_system(mount: &str, test: impl FnOnce(&mut Pair, &mut Shell)) {
     let (mut pair, top) = (watchful(), tempdir().expect("tempdir"));

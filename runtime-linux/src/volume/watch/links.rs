@@ -11,7 +11,7 @@ use std::{
 use havre_core::replication::record::Location;
 use havre_replication::{
     files::{directories::ReplicatedDirectories, exclusions::ExcludedEntries, links::walk},
-    fs::{InodeStatus, OpenFor, found},
+    fs::{FileIdentity, InodeStatus, OpenFor, found},
 };
 
 use super::{FanotifyGroup, parse, record};
@@ -29,6 +29,8 @@ pub(in crate::volume) struct LinkWatch {
     own: OwnProcesses,
     /// The files with a name outside, each with the name inside that it had last.
     files: HashMap<KernelHandle, Location>,
+    /// The same files as the walk met them.
+    pub(in crate::volume) met: Vec<(FileIdentity, Location)>,
     /// Files that other processes have changed, and their pids; zero if that is not known.
     changed: HashSet<(KernelHandle, u32)>,
 }
@@ -42,8 +44,8 @@ impl LinkWatch {
     ) -> io::Result<Option<Self>> {
         // The watch comes first, so that no change is missed during the walk.
         let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
-        let (files, changed) = Default::default();
-        let mut watch = group.map(|group| Self { group, own, files, changed });
+        let (files, met, changed) = Default::default();
+        let mut watch = group.map(|group| Self { group, own, files, met, changed });
         let (mut unmet, mut entries) = (HashMap::new(), 0);
         let mut visit = |place, status: InodeStatus| {
             if status.is_linked() {
@@ -71,7 +73,8 @@ impl LinkWatch {
             return Ok(None);
         }
         let mut watch = watch?;
-        for (place, _) in unmet.into_values() {
+        for (identity, (place, _)) in unmet {
+            watch.met.push((identity, place.clone()));
             watch.files.extend(handle_at(places, &place)?.map(|handle| (handle, place)));
         }
         Ok(Some(watch))
