@@ -101,9 +101,13 @@ pub(super) struct UncoveredPath {
     pub(super) way: AccessPath,
 }
 
-/// Covers every other path to the files of `directory` with a copy of what is mounted there. May
-/// block, because file systems are asked, among them the mounted one.
-pub(super) fn spread(directory: &Path, halt: &CoveringHalt) -> io::Result<CoveringResult> {
+/// Covers every other path to the files of `directory` with a copy of what is mounted there. The
+/// `spared` ones are left out. May block, because file systems are asked, among them the mounted one.
+pub(super) fn spread(
+    directory: &Path,
+    spared: &[AccessPath],
+    halt: &CoveringHalt,
+) -> io::Result<CoveringResult> {
     let place = FileSystemPlace::beneath(directory)?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let top = rustix::fs::open(directory, flags, Mode::empty())?;
@@ -111,6 +115,7 @@ pub(super) fn spread(directory: &Path, halt: &CoveringHalt) -> io::Result<Coveri
     for (index, namespace) in namespaces().into_iter().enumerate() {
         let mut ways = place.ways(&namespace.mounts);
         ways.retain(|way| !way.read_only && namespace.mounts.iter().all(|mount| !mount.hides(way)));
+        ways.retain(|way| !spared.contains(way));
         if ways.is_empty() {
             continue;
         }

@@ -360,6 +360,7 @@ impl SourceDataPath {
         }
         let applied = files.apply(operation);
         self.flushing.changed();
+        self.strangers.note_own_change();
         let ended = match (applied.error(), applied.changes().is_empty()) {
             (None, _) => ApplyOutcome::Changed,
             (Some(_), true) => ApplyOutcome::Refused,

@@ -17,7 +17,7 @@ use std::{
     os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         mpsc::{Receiver, Sender, channel},
     },
     time::{Duration, Instant},
@@ -37,7 +37,7 @@ use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
     settings::VolumeSettings,
-    unseen::{before_now, changed_since},
+    unseen::{KnownCopyState, before_now, changed_since},
     users::{self, ForeignProcess, OwnProcesses},
     watch::NameWatch,
     ways::{self, AccessPath, FileSystemPlace},
@@ -90,6 +90,7 @@ pub(super) fn news(text: Option<String>, busy: bool) -> Option<VolumeNews> {
 pub(super) struct ForeignWriters {
     reports: Receiver<ForeignWriterReport>,
     halt: Arc<CoveringHalt>,
+    last_own_change: Arc<Mutex<FileTime>>,
     busy: bool,
     /// When waiting for the first report ends.
     first_until: Option<Instant>,
@@ -109,6 +110,7 @@ impl ForeignWriters {
         let directories = directories.collect();
         let mut lookout = ForeignWriterSearch::new(serves, directories, places, waker, sender);
         let halt = Arc::clone(&lookout.halt);
+        let last_own_change = Arc::clone(&lookout.last_own_change);
         let mut busy = false;
         if let Some(holder) = settings.holder.clone() {
             busy = true;
@@ -123,12 +125,18 @@ impl ForeignWriters {
                 busy = false;
             }
         }
-        Self { reports, halt, busy, first_until: Some(Instant::now() + FIRST_MAX) }
+        Self { reports, halt, last_own_change, busy, first_until: Some(Instant::now() + FIRST_MAX) }
     }
 
     /// Whether the copies must not be compared now, as until the first report.
     pub(super) fn busy(&self) -> bool {
         self.busy && self.first_until.is_none_or(|until| until > Instant::now())
+    }
+
+    /// The data path has just changed the copy itself.
+    pub(super) fn note_own_change(&self) {
+        *self.last_own_change.lock().unwrap_or_else(PoisonError::into_inner) =
+            KnownCopyState::present();
     }
 
     pub(super) fn report(&mut self) -> Option<ForeignWriterReport> {
@@ -191,6 +199,7 @@ struct ForeignWriterSearch {
     told: Option<ForeignWriterReport>,
     /// No unwatched path led to the directories before this moment.
     unwatched_since: FileTime,
+    last_own_change: Arc<Mutex<FileTime>>,
     halt: Arc<CoveringHalt>,
     waker: Arc<Waker>,
     places: ReplicatedDirectories,
@@ -239,6 +248,7 @@ impl ForeignWriterSearch {
             busy: None,
             told: None,
             unwatched_since: before_now(),
+            last_own_change: Arc::new(Mutex::new(before_now())),
             halt: Arc::default(),
             waker: Arc::clone(waker),
             places: places.clone(),
@@ -261,11 +271,14 @@ impl ForeignWriterSearch {
         // The first turn sees what was mounted while the directories were covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
-            let now = before_now();
-            if mounts_changed && !self.is_exposed && self.has_new_path() {
+            let (now, woken) = (before_now(), KnownCopyState::present());
+            if mounts_changed && self.has_new_path() && !self.is_exposed {
                 self.is_exposed = true;
+                self.watch_names();
+                if !self.is_untouched(woken) {
+                    self.look_back();
+                }
                 self.look();
-                self.look_back();
             }
             self.unwatched_since = now;
             self.renew_link_watch();
@@ -302,7 +315,11 @@ impl ForeignWriterSearch {
         self.known_paths.retain(|way| open.contains(way));
         // The list may miss a line while others are taken out of it, so it is read twice.
         let is_new = |way| !self.known_paths.contains(way) && self.open_paths().contains(way);
-        open.iter().any(is_new)
+        let new: Vec<AccessPath> = open.iter().filter(|way| is_new(*way)).cloned().collect();
+        let mut later = later_paths();
+        later.retain(|known| new.iter().all(|way| way.at != known.at));
+        later.extend_from_slice(&new);
+        !new.is_empty()
     }
 
     /// The paths in this namespace by which the directories can be written past their covers.
@@ -323,8 +340,10 @@ impl ForeignWriterSearch {
             self.located.push(FileSystemPlace::beneath(directory)?);
         }
         self.known_paths = self.open_paths();
+        let spared = later_paths().clone();
+        self.known_paths.retain(|way| !spared.contains(way));
         for directory in &self.directories {
-            let spread = elsewhere::spread(directory, &self.halt)?;
+            let spread = elsewhere::spread(directory, &spared, &self.halt)?;
             open += spread.open;
             self.bare.extend(spread.bare);
         }
@@ -343,6 +362,18 @@ impl ForeignWriterSearch {
         }
     }
 
+    fn watch_names(&mut self) {
+        self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
+    }
+
+    /// Whether nothing has changed since the data path's last change, which came before a new path
+    /// was `noticed`. Then a look beneath an idle module costs no resync.
+    fn is_untouched(&self, noticed: FileTime) -> bool {
+        let own = *self.last_own_change.lock().unwrap_or_else(PoisonError::into_inner);
+        let later = || changed_since(&self.places, own, || !self.halt.is_halted());
+        own < noticed && later().is_some_and(|items| items.is_empty())
+    }
+
     /// Looks at every process, and watches those that can write.
     fn look(&mut self) {
         let go_on = || !self.halt.is_halted();
@@ -357,7 +388,7 @@ impl ForeignWriterSearch {
             return;
         }
         let was_watched = self.names.is_some();
-        self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
+        self.watch_names();
         // What they have open may have been written to before it was watched.
         let open = self
             .users
@@ -425,6 +456,13 @@ impl ForeignWriterSearch {
         let _ = self.sender.send(report);
         self.waker.wake();
     }
+}
+
+/// The paths that were made while a role ran. The next role does not cover them either, because it
+/// may begin on their account, and their owner could then not unmount them.
+fn later_paths() -> MutexGuard<'static, Vec<AccessPath>> {
+    static PATHS: Mutex<Vec<AccessPath>> = Mutex::new(Vec::new());
+    PATHS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn process(pid: u32) -> PathBuf {

@@ -327,7 +327,9 @@ impl TargetDataPath {
             _ => {
                 let is_step = matches!(element, StreamElement::Item { .. });
                 is_step.then(|| self.quarantine.refusal()).flatten().map_or(Ok(()), Err)?;
-                self.files.carry_out(element, payload).map_err(|failure| self.in_words(failure))?
+                let done = self.files.carry_out(element, payload);
+                self.strangers.note_own_change();
+                done.map_err(|failure| self.in_words(failure))?
             }
         };
         answer.iter().for_each(|answer| self.peer.send(answer));

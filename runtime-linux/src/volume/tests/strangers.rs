@@ -289,6 +289,11 @@ fn a_write_through_a_later_bind_mount_of_the_parent_is_compared_also_after_a_laz
     shell.keep(&format!("cd {}/data && echo new >f", view.path().display()));
     resync_after_loss(&mut pair);
     assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
+    // The next role leaves the mount alone too.
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.generation += 1;
+    begin(&mut pair);
+    assert!(!crate::fuse::mounts_at(&view.path().join("data")).is_ok_and(|it| !it.is_empty()));
     crate::fuse::unmount(view.path()).expect("unmount");
     shell.keep("echo last >f");
     resync_after_loss(&mut pair);
