@@ -233,14 +233,19 @@ impl<'a> Trial<'a> {
 fn differences(pair: &LaboratoryPair, data: &Path) -> Result<Vec<String>> {
     let begun = Instant::now();
     loop {
-        let [one, two] =
-            [0, 1].map(|node| CopyListing::beneath(pair.cluster.lab().machine(node), data));
-        let mut found = one?.differences(&two?);
-        found.retain(|difference| !difference.starts_with(EXCLUDED));
-        if found.is_empty() {
+        // The application's last change may have cost a resync, which removes files while they are
+        // listed. So a failed listing is repeated too.
+        let found = pair.wait_until_whole(WHOLE_LIMIT).and_then(|_| {
+            let [one, two] =
+                [0, 1].map(|node| CopyListing::beneath(pair.cluster.lab().machine(node), data));
+            let mut found = one?.differences(&two?);
+            found.retain(|difference| !difference.starts_with(EXCLUDED));
+            Ok(found)
+        });
+        if found.as_ref().is_ok_and(Vec::is_empty) {
             return Ok(verified(pair));
         } else if begun.elapsed() > EQUAL_LIMIT {
-            return Ok(found);
+            return found;
         }
         thread::sleep(Duration::from_millis(500));
     }

@@ -102,7 +102,7 @@ pub(super) struct UncoveredPath {
 }
 
 /// Covers every other path to the files of `directory` with a copy of what is mounted there. The
-/// `spared` ones are left out. May block, because file systems are asked, among them the mounted one.
+/// `spared` ones are left out. May block, because file systems are asked, also the mounted one.
 pub(super) fn spread(
     directory: &Path,
     spared: &[AccessPath],

@@ -264,7 +264,7 @@ impl ForeignWriterSearch {
         });
         self.begin_link_walk();
         self.look();
-        if self.has_company() || open > 0 {
+        if self.has_foreign_writers() || open > 0 {
             self.look_back();
         }
         let mut look_at = Instant::now() + LOOK_PERIOD;
@@ -301,12 +301,12 @@ impl ForeignWriterSearch {
         self.report_writes();
     }
 
-    fn has_company(&self) -> bool {
+    fn has_foreign_writers(&self) -> bool {
         !self.users.is_empty() || !self.bare.is_empty()
     }
 
     fn needs_watch(&self) -> bool {
-        self.has_company() || self.is_exposed
+        self.has_foreign_writers() || self.is_exposed
     }
 
     /// Whether a new mount in this namespace leads past a cover.
@@ -442,7 +442,7 @@ impl ForeignWriterSearch {
     /// Says who is there, if that is news.
     fn present(&mut self) {
         let busy = self.busy.as_ref().filter(|_| self.is_busy()).map(|busy| busy.reason.clone());
-        let (there, is_busy) = (self.has_company(), busy.is_some());
+        let (there, is_busy) = (self.has_foreign_writers(), busy.is_some());
         let text = busy.or_else(|| there.then(|| self.in_use()));
         let report = ForeignWriterReport::Present { text, busy: is_busy };
         if self.told.as_ref() != Some(&report) {

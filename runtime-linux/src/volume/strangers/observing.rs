@@ -120,7 +120,7 @@ impl ForeignWriterSearch {
     /// Whether others can change the directories without being seen.
     pub(super) fn is_blind(&self) -> bool {
         let is_open = || self.is_exposed && !self.open_paths().is_empty();
-        self.names.is_none() && (self.has_company() || is_open())
+        self.names.is_none() && (self.has_foreign_writers() || is_open())
     }
 
     /// Adds the mapped files that were modified since the last call: no watch sees their changes.

@@ -43,7 +43,7 @@ impl ForeignWriterSearch {
     pub(super) fn unwatchable(&self) -> String {
         let paths = self.open_paths().into_iter().filter(|_| self.is_exposed).take(NAMED_MAX);
         let paths = paths.map(|way| format!("unmount what leads to {}", way.at.display()));
-        let remedies = paths.chain(self.has_company().then(|| self.in_use()));
+        let remedies = paths.chain(self.has_foreign_writers().then(|| self.in_use()));
         format!("this file system does not report who changes it; {}", listed(remedies))
     }
 
