@@ -7,11 +7,11 @@ use std::{cell::Cell, collections::VecDeque, io, time::Duration};
 
 use havre_core::time::Instant;
 use havre_runtime::{
-    block::{
+    iscsi::{IscsiConnectionId, IscsiInitiator, IscsiTarget},
+    volume::block::{
         BLOCK_BYTES, BlockFault, BlockOperation, BlockRequest, DiskAccess, REQUESTS_MAX,
         ZERO_BYTES_MAX,
     },
-    iscsi::{IscsiConnectionId, IscsiInitiator, IscsiTarget},
 };
 
 /// Zeros follow, up to the length that the header tells.

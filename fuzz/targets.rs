@@ -15,7 +15,7 @@ use havre_core::{
     },
     rules,
 };
-use havre_runtime::package::Package;
+use havre_runtime::packages::archive::Package;
 
 const CLUSTER: &str = r#"<cluster><lans>
 <lan name="default"><node name="node1" addr="10.0.0.1"/><node name="node2" addr="10.0.0.2"/></lan>
@@ -109,10 +109,10 @@ pub(crate) fn package(bytes: &[u8]) {
 pub(crate) fn api(bytes: &[u8]) {
     use axum::{body::Body, http::Request};
     use havre_runtime::{
-        admin::api::{Api, node_routes},
-        agent,
+        api::routes::{Api, node_routes},
         events::report::LogHandle,
-        filter::FilterReader,
+        node::agent,
+        system::filter::FilterReader,
     };
     use hyper_util::service::TowerToHyperService;
 

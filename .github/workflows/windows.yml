@@ -17,7 +17,7 @@ jobs:
       - run: rustup toolchain install
       - run: >-
           cargo test --locked --no-fail-fast
-          -p havre-core -p havre-runtime -p havre-sim -p havre-console -p havre-windows
+          -p havre-core -p havre-runtime -p havre-sim -p havre-console -p havre-windows -p havre-cli
       - name: Only our own empty disk is formatted
         if: ${{ !cancelled() }}
         shell: powershell

@@ -8,11 +8,10 @@
 //! `changes` does what `command` and the screen `people` ask for; `trust` hands out the authority.
 //! SECURITY.md tells what all this is meant to withstand.
 
-pub(crate) mod accounts;
-pub(crate) mod certificate;
-mod changes;
-pub(crate) mod command;
-mod directory;
+pub mod accounts;
+pub mod certificate;
+pub mod changes;
+pub mod directory;
 mod error;
 mod guard;
 mod hosts;
@@ -25,7 +24,7 @@ mod sessions;
 mod signin;
 mod tickets;
 mod trust;
-mod words;
+pub mod words;
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +33,7 @@ use std::{
 };
 
 use axum::{middleware::from_fn_with_state, routing::any};
-use havre_runtime::cluster::ClusterMembership;
+use havre_runtime::network::cluster::ClusterMembership;
 use serde::Serialize;
 
 pub(crate) use self::{error::AccessError, guard::is_own_origin, hosts::url_of, signin::frame};

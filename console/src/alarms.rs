@@ -6,19 +6,18 @@
 //! has. Nodes that cannot ask each other both send: two messages are better than none.
 
 mod changes;
-mod channel;
-pub(crate) mod command;
+pub mod channel;
 mod courier;
 mod failure;
 mod forms;
-mod interface;
-mod mail;
-mod message;
+pub mod interface;
+pub mod mail;
+pub mod message;
 mod outbox;
-mod page;
-mod trap;
+pub mod page;
+pub mod trap;
 mod watcher;
-mod webhook;
+pub mod webhook;
 mod words;
 
 use axum::routing::{get, post};

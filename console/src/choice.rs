@@ -5,7 +5,7 @@
 pub(crate) mod facts;
 mod page;
 mod procedure;
-pub(crate) mod scan;
+pub mod scan;
 pub(crate) mod witness;
 mod words;
 

@@ -17,33 +17,29 @@
 //!
 //! `assets/console.js` begins with the attributes by which pages ask for its help.
 
-mod access;
-mod alarms;
+pub mod access;
+pub mod alarms;
 mod application;
-mod choice;
-mod commands;
+pub mod choice;
 mod history;
 mod live;
 mod metrics;
 mod orders;
 mod overview;
-mod page;
+pub mod page;
 mod picture;
 mod quarantine;
 mod routes;
 mod servers;
 mod service;
 mod settings;
-mod setup;
+pub mod setup;
 mod shared;
 mod verification;
-mod visit;
-mod words;
+pub mod visit;
+pub mod words;
 
-#[cfg(windows)]
-pub use self::access::command::SET_ECHO;
 pub use self::{
-    commands::COMMANDS,
     routes::openapi::openapi,
     service::start,
     setup::{

@@ -8,9 +8,9 @@ use axum::{
 };
 use futures_util::future::join_all;
 use havre_core::{effect::ModuleOrder, status::ModuleStatus};
-use havre_runtime::admin::{
-    api::{Caller, RefusedRequest},
+use havre_runtime::api::{
     order::order_named,
+    routes::{Caller, RefusedRequest},
     sequence,
 };
 use schemars::JsonSchema;

@@ -3,7 +3,7 @@
 
 pub(crate) mod answer;
 pub(crate) mod assets;
-pub(crate) mod parts;
+pub mod parts;
 pub(crate) mod words;
 
 use maud::{DOCTYPE, Markup, html};

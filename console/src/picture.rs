@@ -11,8 +11,8 @@ use havre_core::{
     verdict::{Protection, Responsible, Verdict, VerdictAdvice},
 };
 use havre_runtime::{
-    admin::{NodeDescription, NodeSnapshot},
-    modules::InstalledModule,
+    api::{NodeDescription, NodeSnapshot},
+    packages::InstalledModule,
 };
 
 /// The cluster as this node knows it.

@@ -15,8 +15,8 @@ use havre_core::{
     status::{ModuleStatus, WaitReason},
 };
 use havre_runtime::{
-    admin::client::AdminClient,
-    quarantine::{
+    api::client::AdminClient,
+    volume::quarantine::{
         CONFIRM_COMMAND, QuarantineConsent, QuarantineFolder, QuarantineQuestion, QuarantineReport,
     },
 };

@@ -5,14 +5,14 @@ use std::{path::Path, sync::Arc, time::SystemTime};
 use anyhow::Result;
 use axum::extract::State;
 use havre_runtime::{
-    admin::{
-        api::{Api, Caller},
+    api::{
         client::AdminClient,
+        routes::{Api, Caller},
         thread::ServiceThread,
     },
-    cluster::ClusterMembership,
-    daemon::{ConsoleContext, Ports, RunningConsole},
     events::time::unix_ms,
+    network::cluster::ClusterMembership,
+    node::daemon::{ConsoleContext, Ports, RunningConsole},
 };
 use tokio::sync::watch;
 

@@ -11,26 +11,25 @@
 //! From step 2 on it is a client of the nodes' interfaces ([`site`]). What it needs of the
 //! operating system is in [`machine`].
 
-pub(crate) mod applications;
+pub mod applications;
 mod blanks;
-mod checks;
+pub mod checks;
 mod drafts;
-pub(crate) mod joining;
+pub mod joining;
 pub(crate) mod machine;
 mod pages;
-mod plan;
-mod protect;
+pub mod plan;
+pub mod protect;
 mod question;
-mod repair;
-mod site;
-mod survey;
-pub(crate) mod terminal;
-mod words;
+pub mod repair;
+pub mod site;
+pub mod survey;
+pub mod words;
 
 use std::fmt::Display;
 
 use axum::http::StatusCode;
-use havre_runtime::admin::api::RefusedRequest;
+use havre_runtime::api::routes::RefusedRequest;
 use thiserror::Error;
 
 use crate::{page::answer::FormRefusal, routes::RouteTable};
@@ -44,7 +43,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
 /// Why a step was not taken and what to do, in the reader's language. The step can be repeated.
 #[derive(Debug, Error)]
 #[error("{0}")]
-struct SetupRefusal(String);
+pub struct SetupRefusal(String);
 
 type SetupResult<T> = Result<T, SetupRefusal>;
 

@@ -14,8 +14,8 @@ use std::{
 };
 
 use havre_runtime::{
-    cluster::ClusterMembership,
-    store::{Store, StoreError},
+    network::cluster::ClusterMembership,
+    system::store::{Store, StoreError},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -13,8 +13,8 @@ use havre_core::{
     verdict::VerdictCause,
 };
 use havre_runtime::{
-    admin::client::AdminClient,
-    verification::{VerificationActivity, VerificationReport, VerifyOrder},
+    api::client::AdminClient,
+    volume::verification::{VerificationActivity, VerificationReport, VerifyOrder},
 };
 use maud::{Markup, html};
 use serde::Deserialize;

@@ -6,7 +6,7 @@ use axum::{
     extract::FromRequestParts,
     http::{StatusCode, request::Parts},
 };
-use havre_runtime::admin::api::Caller;
+use havre_runtime::api::routes::Caller;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ use crate::{service::Console, words::Language};
     clap::ValueEnum,
 )]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum AccountRole {
+pub enum AccountRole {
     /// Look.
     Monitor,
     /// Start, stop, move.

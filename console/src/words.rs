@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Language {
+pub enum Language {
     #[default]
     En,
     Fr,
@@ -30,7 +30,7 @@ pub(crate) enum Language {
 /// `name(value, ...) "English {value}" "French" "German" "Spanish";`.
 macro_rules! words {
     ($($name:ident($($value:ident),*) $en:literal $fr:literal $de:literal $es:literal;)*) => {$(
-        pub(crate) fn $name(
+        pub fn $name(
             language: $crate::words::Language,
             $($value: impl std::fmt::Display),*
         ) -> String {
@@ -53,7 +53,7 @@ pub(crate) use words;
 impl Language {
     pub(crate) const ALL: [Self; 4] = [Self::En, Self::Fr, Self::De, Self::Es];
 
-    pub(crate) const fn code(self) -> &'static str {
+    pub const fn code(self) -> &'static str {
         ["en", "fr", "de", "es"][self as usize]
     }
 

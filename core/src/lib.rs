@@ -61,7 +61,7 @@
 //!
 //! - **A kind of checker:** a file in `config/checker/`, with its attributes; its `mod` line and
 //!   the last row of the table in `config/checker.rs`. If it asks the machine something new:
-//!   `probe.rs`, and the answer in `runtime-linux/src/probe.rs`.
+//!   `probe.rs`, and the answer in `runtime-linux/src/process/probe.rs`.
 //! - **An attribute of `userconfig.xml`:** its row in `config/schema/module.rs`, its field in
 //!   `config/module.rs`, its reader in `config/module/ELEMENT.rs`. If it may change while the
 //!   module runs: `.live()` on its row, and a constant in `fixed` of `config/difference.rs`. Nodes
@@ -71,7 +71,7 @@
 //!   in `execute_on`, both in `runtime/src/cli.rs`. `not_remote` in `runtime/src/cli/hosts.rs` says
 //!   whether `-H` may send it to other nodes.
 //! - **An order to a module:** `effect/order.rs`, `module/mirror/order.rs`, `module/farm/order.rs`;
-//!   its word is in `runtime/src/admin/order.rs`.
+//!   its word is in `runtime/src/api/order.rs`.
 //! - **An operating system:** a crate like `runtime-linux`; see `docs/internals/other-systems.md`.
 //!
 //! `cargo xtask docs` writes the reference anew after any of them.

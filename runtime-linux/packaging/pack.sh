@@ -11,7 +11,7 @@ zip is for Windows.
   --out DIR        where packages and SHA256SUMS go [target/packages]
   --revision N     the number of this packing of the version; a higher one is an update [1]
   --programs DIR   build nothing: pack havre and havre-sim of this folder; the zip takes its
-                   havre-windows.exe, and its havre packs the modules
+                   havre.exe, and its havre packs the modules
   --fast           compress little and keep no names of functions, for tests
 Example: cargo xtask dist --programs target/release deb"
 SUMMARY="high availability for applications on two ordinary servers"
@@ -110,7 +110,7 @@ lay_out_documents() (
     lay_out_pages "$tree/usr/share/doc/havre"
     mkdir -p "$tree/usr/share/man"
     mv "$tree/usr/share/doc/havre/docs/man" "$tree/usr/share/man/man1"
-    sh xtask/notices.sh havre-linux >"$tree/usr/share/doc/havre/NOTICES"
+    sh xtask/notices.sh havre-cli >"$tree/usr/share/doc/havre/NOTICES"
     gzip -9n "$tree"/usr/share/man/man1/* "$tree/usr/share/doc/havre/NOTICES"
 )
 
@@ -209,7 +209,7 @@ build() {
 
 read_arguments "$@"
 mkdir -p -- "$out"
-exe=$programs/havre-windows.exe
+exe=$programs/havre.exe
 if [ -z "$programs" ]; then
     [ -z "$zip" ] || build_exe
     # For the zip alone, this build only packs modules.

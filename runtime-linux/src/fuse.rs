@@ -18,7 +18,7 @@
 //! parallel; POSIX and `flock` locks are its own business.
 //!
 //! A session can be taken over by another process ([`FuseSession::resume`]) that has the
-//! descriptors of [`FuseSession::parts`]: see [`crate::holder`].
+//! descriptors of [`FuseSession::parts`]: see [`crate::storage::holder`].
 //!
 //! Known differences from the directory beneath: docs/user/differences.md.
 //!
@@ -44,6 +44,7 @@ mod order;
 mod outdated;
 mod own_process;
 mod perform;
+pub(crate) mod pieces;
 mod prepare;
 mod resume;
 mod room;
@@ -94,7 +95,7 @@ pub use self::{
     kept_back::CacheCollector,
     options::MountOptions,
 };
-use crate::volume::unnamed;
+use crate::storage::volume::unnamed;
 
 /// Requests that one [`FuseSession::turn`] handles at most.
 const TURN_REQUESTS_MAX: u32 = 64;

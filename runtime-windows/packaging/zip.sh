@@ -10,8 +10,8 @@ build_exe() {
         (cd "$sources" && sh xtask/cross-toolchain.sh $WINDOWS "$tools")
         export CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUSTFLAGS="--sysroot $tools/sysroot"
     fi
-    build --profile dist --target $WINDOWS --package havre-windows
-    exe=$target/$WINDOWS/dist/havre-windows.exe
+    build --profile dist --target $WINDOWS --package havre-cli
+    exe=$target/$WINDOWS/dist/havre.exe
 }
 
 pack_zip() {
@@ -26,7 +26,7 @@ pack_zip() {
     cp "$sources"/runtime-windows/packaging/*.ps1 "$top"
     cp "$sources/runtime-windows/packaging/README.txt" "$top"
     cp "$sources/LICENSE" "$top/LICENSE.txt"
-    sh "$sources/xtask/notices.sh" havre-windows $WINDOWS >"$top/NOTICES.txt"
+    sh "$sources/xtask/notices.sh" havre-cli $WINDOWS >"$top/NOTICES.txt"
     sed -i 's/\r*$/\r/' "$top"/*.txt "$top"/*.ps1
     (cd "$top" && find . -type f | sort |
         zip -q -X "-$level" "$work/made/havre-$version-$revision-windows-x86_64.zip" -@)

@@ -3,11 +3,12 @@
 pub(crate) mod connections;
 mod ip_helper;
 pub(crate) mod ping;
+pub(crate) mod vip;
 
 use std::{cmp::Reverse, io, net::IpAddr};
 
 use havre_core::status::VirtualIp;
-use havre_runtime::vip::{DuplicateDetection, same_network};
+use havre_runtime::system::vip::{DuplicateDetection, same_network};
 
 pub(crate) use self::ip_helper::{IpHelper, changes};
 

@@ -6,17 +6,26 @@ mod machine;
 mod report;
 mod server;
 
-use std::{process::ExitCode, time::Duration};
+use std::{net::IpAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result};
-use havre_runtime::cli::SelftestArgs;
 
 use self::report::SelftestReport;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const TICK: Duration = Duration::from_millis(100);
 
-pub(crate) fn run(args: &SelftestArgs) -> Result<ExitCode> {
+/// The options of `havre selftest`; its help explains each.
+#[derive(Debug)]
+pub struct SelftestOptions {
+    pub dir: Option<PathBuf>,
+    pub address: Option<IpAddr>,
+    pub beyond_memory: bool,
+    pub sleep: bool,
+    pub serve: Option<PathBuf>,
+}
+
+pub fn run(args: &SelftestOptions) -> Result<ExitCode> {
     if let Some(dir) = &args.serve {
         return server::serve(dir).map(|()| ExitCode::SUCCESS);
     }

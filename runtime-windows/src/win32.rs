@@ -1,5 +1,10 @@
 //! The conventions of Windows' functions: wide strings, ways to fail, handles.
 
+pub(crate) mod codepage;
+pub(crate) mod registry;
+pub(crate) mod rights;
+pub(crate) mod terminal;
+
 use std::{
     ffi::{CStr, OsStr},
     io,

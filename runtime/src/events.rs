@@ -3,7 +3,6 @@
 pub mod log;
 mod queue;
 pub mod report;
-pub mod shown;
 pub mod text;
 pub mod time;
 pub mod trace;

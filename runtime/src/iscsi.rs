@@ -4,7 +4,7 @@
 //! portal - target - connection -+- login - keys, chap
 //! sockets  no I/O               '- session - tasks - task - scsi - inquiry, modes
 //! ```
-//! Commands come out as [`crate::block::BlockRequest`]s; images and replication are not known here.
+//! Commands come out as [`crate::volume::block::BlockRequest`]s; images and replication are not known here.
 //! See docs/internals/iscsi.md.
 
 mod chap;

@@ -1,5 +1,6 @@
 //! Parts of a module's data path that are the same on every operating system.
 
+pub mod block;
 pub mod dialer;
 pub mod helper;
 pub mod idle;
@@ -7,10 +8,12 @@ pub mod link;
 pub mod listener;
 pub mod pace;
 pub mod path;
+pub mod quarantine;
 pub mod room;
 pub mod stream;
 #[cfg(test)]
 pub(crate) mod testkit;
+pub mod verification;
 
 /// Whether `sync` and `syncfs` are barriers in a replicated directory of this machine. Linux passes
 /// them on from 6.18, to mounts on a block device (docs/adr/0021-fuseblk.md).

@@ -334,7 +334,7 @@ fn replay(
 /// Lines.
 fn replay_journal(path: &Path, form: &ReplayFormat) -> u8 {
     let shown = path.display();
-    let files = match havre_runtime::journal::read(path) {
+    let files = match havre_runtime::node::journal::read(path) {
         Ok(files) => files,
         Err(error) => return usage(&format!("{shown}: {error}")),
     };

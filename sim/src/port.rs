@@ -23,7 +23,7 @@ use havre_core::{
     probe::Finding,
     time::Instant,
 };
-use havre_runtime::net::Datagram;
+use havre_runtime::node::net::Datagram;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{

@@ -17,7 +17,7 @@ use havre_core::{
     rng::Rng,
     time::Instant,
 };
-use havre_runtime::journal::{InputJournal, JOURNAL_NAME};
+use havre_runtime::node::journal::{InputJournal, JOURNAL_NAME};
 
 const CLUSTER: &str = r#"<cluster><lans><lan name="default">
     <node name="paris" addr="10.0.0.1"/><node name="lyon" addr="10.0.0.2"/>

@@ -5,10 +5,10 @@
 use std::{fmt::Write as _, fs, path::Path};
 
 use anyhow::{Context, Result, bail};
+use havre_cli::documents as commands;
 use havre_core::config::schema::{
     AttributePresence, AttributeSpec, CLUSTER, ElementOccurrence, ElementSpec, SAFE, SettingSupport,
 };
-use havre_runtime::cli::documents as commands;
 
 mod xsd;
 
@@ -65,12 +65,11 @@ fn documents() -> Result<Vec<(String, String)>> {
         ("cluster.md", document(&CLUSTER, CLUSTER_INTRODUCTION)),
         ("userconfig.xsd", xsd::schema(&SAFE)),
         ("cluster.xsd", xsd::schema(&CLUSTER)),
-        ("commands.md", commands::reference(havre_console::COMMANDS)),
+        ("commands.md", commands::reference()),
         ("openapi.json", havre_console::openapi()),
     ];
     let pages = pages.into_iter().map(|(name, text)| (format!("{REFERENCE}/{name}"), text));
-    let manual =
-        commands::manual_pages(havre_console::COMMANDS).context("cannot make the manual pages")?;
+    let manual = commands::manual_pages().context("cannot make the manual pages")?;
     let manual = manual.into_iter().map(|(name, text)| (format!("{MANUAL}/{name}"), text));
     Ok(pages.chain(manual).collect())
 }

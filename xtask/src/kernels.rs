@@ -49,7 +49,7 @@ const fn test(title: &'static str, program: &'static str, name: &'static str) ->
 /// The library's own tests.
 const LIBRARY: &str = "lib";
 /// The tests of real machines, daemons and mounts.
-const MACHINES: &str = "main";
+const MACHINES: &str = "system";
 /// The oldest kernel on which a new daemon can take over a FUSE mount.
 const RESENDS: &str = "6.9";
 
@@ -57,33 +57,37 @@ const TESTS: [Test; 11] = [
     test(
         "a stop keeps what was written to open files",
         LIBRARY,
-        "volume::tests::ending::a_stop_takes_what_was_written_to_files_that_are_still_open",
+        "storage::volume::tests::ending::a_stop_takes_what_was_written_to_files_that_are_still_open",
     ),
     test(
         "a write during a stop is kept or refused",
         LIBRARY,
-        "volume::tests::ending::what_a_process_writes_during_a_stop_is_kept_or_refused",
+        "storage::volume::tests::ending::what_a_process_writes_during_a_stop_is_kept_or_refused",
     ),
     test(
         "barriers wait for the other node",
         LIBRARY,
-        "volume::tests::barriers::what_the_guide_calls_a_barrier_waits_for_the_other_node",
+        "storage::volume::tests::barriers::what_the_guide_calls_a_barrier_waits_for_the_other_node",
     ),
     test(
         "both copies are equal",
         LIBRARY,
-        "volume::tests::what_is_written_on_the_source_is_on_the_target",
+        "storage::volume::tests::what_is_written_on_the_source_is_on_the_target",
     ),
     test(
         "the secondary's directory is read-only",
         LIBRARY,
-        "volume::tests::the_targets_directory_is_read_only_for_everyone_else",
+        "storage::volume::tests::the_targets_directory_is_read_only_for_everyone_else",
     ),
-    test("flushes by io_uring", LIBRARY, "volume::uring::tests::each_flush_is_reported_once"),
+    test(
+        "flushes by io_uring",
+        LIBRARY,
+        "storage::volume::uring::tests::each_flush_is_reported_once",
+    ),
     Test {
         title: "a new daemon takes a mount over",
         program: LIBRARY,
-        name: "volume::tests::holder::an_application_sees_a_pause_when_the_sources_daemon_dies",
+        name: "storage::volume::tests::holder::an_application_sees_a_pause_when_the_sources_daemon_dies",
         since: RESENDS,
     },
     Test {

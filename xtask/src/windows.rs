@@ -13,15 +13,16 @@ use anyhow::{Context, Result, ensure};
 use crate::cross::{Checked, Tools};
 
 const TARGET: &str = "x86_64-pc-windows-gnu";
-const PACKAGES: [&str; 5] =
-    ["havre-core", "havre-runtime", "havre-sim", "havre-console", "havre-windows"];
+const PACKAGES: [&str; 6] =
+    ["havre-core", "havre-runtime", "havre-sim", "havre-console", "havre-windows", "havre-cli"];
 /// Compiles the C parts of `ring`; and the package that has it.
 const COMPILER: (&str, &str) = ("x86_64-w64-mingw32-gcc", "gcc-mingw-w64-x86-64-win32");
 /// Where Debian's package `wine64` puts it; `WINELOADER` names another.
 const WINE: &str = "/usr/lib/wine/wine64";
 /// Tests that need one of these are ignored under wine, also in CI.
 const WINE_LACKS: &str = "PowerShell,junctions,sparse files,an iSCSI initiator";
-const PROGRAM: [&str; 4] = ["--profile", "wine", "--package", "havre-windows"];
+const PROGRAM: [&str; 6] =
+    ["--profile", "wine", "--package", "havre-windows", "--package", "havre-cli"];
 
 /// Skipped without the C compiler or the target's standard library; the tests without wine.
 pub(crate) fn check(root: &Path) -> Result<Checked> {
@@ -55,15 +56,16 @@ fn under_wine(root: &Path, tools: &Tools, wine: &Path) -> Result<()> {
             .env("WINEDEBUG", "-all")
             .env("LC_ALL", "C.UTF-8")
             .env("CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER", wine)
-            .env("HAVRE_WINDOWS_EXE", built.join("wine/havre-windows.exe"))
+            .env("HAVRE_WINDOWS_EXE", built.join("wine/havre.exe"))
             .env("HAVRE_TESTS_MAY_LACK", WINE_LACKS)
             .env("RUST_TEST_THREADS", "1");
         step(root, what, command)
     };
     run("wine's prefix", Command::new("sh").arg("xtask/wine-prefix.sh"))?;
-    run("tests under wine", tools.cargo("test")?.args(PROGRAM))?;
+    run("tests under wine", tools.cargo("test")?.args(PROGRAM).arg("--lib"))?;
+    run("self-test", tools.cargo("test")?.args(PROGRAM).args(["--test", "main", "selftest::"]))?;
     // A single package would have other features than `cargo test --workspace` has built.
-    let tests = ["test", "--locked", "--workspace", "--test", "main", "wine_"];
+    let tests = ["test", "--locked", "--workspace", "--test", "system", "wine_"];
     run(
         "nodes under wine",
         Command::new("cargo").args(tests).args(["--", "--ignored", "--nocapture"]),

@@ -47,7 +47,7 @@ pub(super) enum PersonProof {
 
 impl AccountRole {
     /// As the command line has it; the same in every language.
-    pub(super) const fn word(self) -> &'static str {
+    pub const fn word(self) -> &'static str {
         ["monitor", "control", "admin"][self as usize]
     }
 }
@@ -183,7 +183,7 @@ fn check_dispensable(shared: &SharedSettings, name: &str) -> Result<(), AccessEr
 }
 
 /// 80 random bits, as `k3vq-8mzp-w2hd-r7ta`, without the characters that look alike.
-pub(crate) fn generate_password() -> String {
+pub fn generate_password() -> String {
     const SIGNS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let sign = |byte: u8| char::from(SIGNS[usize::from(byte) % SIGNS.len()]);
     [(); 4].map(|()| String::from_iter(secrets::random::<4>().map(sign))).join("-")

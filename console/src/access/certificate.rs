@@ -9,7 +9,7 @@ pub(super) mod authority;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
-use havre_runtime::cluster::ClusterMembership;
+use havre_runtime::network::cluster::ClusterMembership;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls::{
     CertificateError, ServerConfig,
@@ -42,9 +42,9 @@ const REVIEW_PERIOD: Duration = Duration::from_secs(600);
 
 /// Certificates, the machine's own first, and its private key; both PEM.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct CertificateFiles {
-    pub(super) chain: String,
-    pub(super) key: String,
+pub struct CertificateFiles {
+    pub chain: String,
+    pub key: String,
 }
 
 #[derive(Clone)]
@@ -213,7 +213,7 @@ pub(super) async fn renew_authority(console: &Console) -> Result<(), AccessError
 }
 
 /// Two lines; Windows shows only the second.
-pub(super) fn fingerprints(pem: &str) -> String {
+pub fn fingerprints(pem: &str) -> String {
     let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return String::new() };
     let lines = [("SHA-256", &SHA256), ("SHA-1", &SHA1_FOR_LEGACY_USE_ONLY)].map(|(name, kind)| {
         let hash = digest(kind, &der);

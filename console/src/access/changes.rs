@@ -9,7 +9,7 @@ use axum::{
     routing::{get, post},
 };
 use futures_util::future::join_all;
-use havre_runtime::admin::api::{Caller, RefusedRequest};
+use havre_runtime::api::routes::{Caller, RefusedRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -28,12 +28,12 @@ use crate::{
     visit::AccountRole,
 };
 
-pub(super) const PATH: &str = "/api/v1/access";
+pub const PATH: &str = "/api/v1/access";
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "change", rename_all = "snake_case")]
-pub(super) enum AccessChange {
+pub enum AccessChange {
     Add { name: String, role: AccountRole, password: String },
     Password { name: String, password: String },
     Role { name: String, role: AccountRole },
@@ -46,23 +46,23 @@ pub(super) enum AccessChange {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct AccessChanged {
+pub struct AccessChanged {
     /// Nodes that get the change when they answer again.
-    pub(super) unreached: Vec<String>,
+    pub unreached: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct AccessSummary {
-    pub(super) accounts: BTreeMap<String, AccountRole>,
+pub struct AccessSummary {
+    pub accounts: BTreeMap<String, AccountRole>,
     /// Where browsers reach each node.
-    pub(super) addresses: BTreeMap<String, String>,
+    pub addresses: BTreeMap<String, String>,
     /// The servers that are asked for company accounts.
-    pub(super) directory: Option<String>,
-    pub(super) sessions: SessionTimes,
+    pub directory: Option<String>,
+    pub sessions: SessionTimes,
     /// The certificate of the console's authority, PEM.
-    pub(super) authority: Option<String>,
+    pub authority: Option<String>,
     /// Hosts of `addresses` for which that authority may not vouch.
-    pub(super) uncovered: Vec<String>,
+    pub uncovered: Vec<String>,
 }
 
 pub(super) fn routes(table: &mut RouteTable) {

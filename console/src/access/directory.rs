@@ -1,15 +1,14 @@
 //! Company accounts: people of an LDAP directory or of Active Directory, whose groups give them a
 //! role. `lookup` asks the directory; [`page`] and [`command`] set it up.
 
-pub(super) mod command;
 mod lookup;
 pub(super) mod page;
-pub(super) mod words;
+pub mod words;
 
 use std::sync::Arc;
 
 use axum::{Json, extract::State, http::Uri, routing::post};
-use havre_runtime::admin::api::RefusedRequest;
+use havre_runtime::api::routes::RefusedRequest;
 use rustls::{
     ClientConfig, RootCertStore,
     pki_types::{CertificateDer, pem::PemObject},
@@ -32,7 +31,7 @@ use crate::{
 };
 
 pub(super) const KEY: &str = "directory";
-const TEST_PATH: &str = "/api/v1/access/directory/test";
+pub const TEST_PATH: &str = "/api/v1/access/directory/test";
 const SERVERS_MAX: usize = 3;
 /// The directory does not tell when a person leaves, so a session must ask it again after this.
 pub(super) const PROOF_LIFE_MS: u64 = 12 * 3_600_000;
@@ -40,21 +39,21 @@ pub(super) const PROOF_LIFE_MS: u64 = 12 * 3_600_000;
 /// An empty text is a setting that is not used.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(super) struct DirectorySettings {
+pub struct DirectorySettings {
     /// `ldaps://HOST`, or `ldap://HOST` for StartTLS; several are separated by spaces.
-    pub(super) servers: String,
+    pub servers: String,
     /// The authority of the servers' certificates, PEM; without it, those of the system.
-    authority: String,
+    pub authority: String,
     /// Below which people and groups are searched.
-    base: String,
+    pub base: String,
     /// Of Active Directory, as `example.org`.
-    domain: String,
+    pub domain: String,
     /// The account that searches; without it the person does, or nobody in particular.
-    reader: String,
-    reader_password: String,
-    admin_group: String,
-    control_group: String,
-    monitor_group: String,
+    pub reader: String,
+    pub reader_password: String,
+    pub admin_group: String,
+    pub control_group: String,
+    pub monitor_group: String,
 }
 
 #[derive(Debug, Error)]
@@ -73,9 +72,9 @@ pub(crate) enum DirectoryError {
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-struct DirectoryTrial {
-    name: String,
-    password: String,
+pub struct DirectoryTrial {
+    pub name: String,
+    pub password: String,
 }
 
 impl DirectoryError {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use axum::http::StatusCode;
-use havre_runtime::{admin::api::RefusedRequest, store::StoreError};
+use havre_runtime::{api::routes::RefusedRequest, system::store::StoreError};
 use thiserror::Error;
 use tokio::task::JoinError;
 

@@ -17,7 +17,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use havre_runtime::admin::api::{Caller, RefusedRequest};
+use havre_runtime::api::routes::{Caller, RefusedRequest};
 use maud::html;
 
 use super::{

@@ -11,7 +11,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Redirect, Response},
 };
-use havre_runtime::{admin::NodeDescription, cluster::ClusterMembership};
+use havre_runtime::{api::NodeDescription, network::cluster::ClusterMembership};
 use rustls::pki_types::ServerName;
 
 use super::{AccessError, certificate, guard::header, listener::CONTENT_POLICY, words};

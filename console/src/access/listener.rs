@@ -12,7 +12,7 @@ use axum::{
     http::{HeaderValue, Request},
     response::Response,
 };
-use havre_runtime::admin::port;
+use havre_runtime::api::port;
 use hyper::{
     body::Incoming,
     server::conn::http1,

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use havre_runtime::transport::visitors::network;
+use havre_runtime::network::transport::visitors::network;
 use tokio::{
     sync::OwnedMutexGuard,
     time::{Instant, sleep_until},

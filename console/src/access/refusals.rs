@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_runtime::{admin::api::Caller, transport::visitors::network};
+use havre_runtime::{api::routes::Caller, network::transport::visitors::network};
 
 use super::{AccessError, held};
 use crate::service::Console;

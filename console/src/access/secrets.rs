@@ -4,8 +4,8 @@ use std::path::Path;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use havre_runtime::{
-    cluster::{self, ClusterMembership},
-    store::Store,
+    network::cluster::{self, ClusterMembership},
+    system::store::Store,
 };
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Serialize, de::DeserializeOwned};

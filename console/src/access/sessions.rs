@@ -12,7 +12,7 @@ use std::{
 };
 
 use axum::http::HeaderMap;
-use havre_runtime::cluster::ClusterMembership;
+use havre_runtime::network::cluster::ClusterMembership;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -46,11 +46,11 @@ const COOKIE_SECONDS: u32 = 400 * 86_400;
 static TOKEN_KEY: LazyLock<[u8; 32]> = LazyLock::new(secrets::random);
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
-pub(super) struct SessionTimes {
+pub struct SessionTimes {
     /// Without activity, after which orders need the password.
-    pub(super) lock_seconds: u32,
+    pub lock_seconds: u32,
     /// Without an open page, after which a session ends.
-    pub(super) end_seconds: u32,
+    pub end_seconds: u32,
 }
 
 /// Its times are this node's wall clock, in milliseconds since 1970.

@@ -1,6 +1,6 @@
 //! The words of the sign-in, the lock and the refusals.
 
-use havre_runtime::host::{ROOT, ROOT_FIRST};
+use havre_runtime::system::host::{ROOT, ROOT_FIRST};
 
 crate::words::words! {
     sign_in() "Sign in" "Se connecter" "Anmelden" "Entrar";

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use havre_runtime::admin::api::Caller;
+use havre_runtime::api::routes::Caller;
 use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, ServerName, pem::PemObject},
@@ -22,29 +22,29 @@ pub(super) const NAME_CHARS_MAX: usize = 40;
 const PREFIX: &str = "alarms/receiver/";
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct AlarmChannel {
+pub struct AlarmChannel {
     #[serde(default)]
-    pub(super) language: Language,
+    pub language: Language,
     #[serde(flatten)]
-    pub(super) target: AlarmTarget,
+    pub target: AlarmTarget,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub(super) enum AlarmTarget {
+pub enum AlarmTarget {
     Mail(MailTarget),
     Webhook(WebhookTarget),
     Trap(TrapTarget),
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct NewAlarmChannel {
-    pub(super) name: String,
+pub struct NewAlarmChannel {
+    pub name: String,
     /// Whether it may take the place of one with this name.
     #[serde(default)]
-    pub(super) replace: bool,
+    pub replace: bool,
     #[serde(flatten)]
-    pub(super) channel: AlarmChannel,
+    pub channel: AlarmChannel,
 }
 
 impl AlarmChannel {

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use axum::http::StatusCode;
-use havre_runtime::admin::api::RefusedRequest;
+use havre_runtime::api::routes::RefusedRequest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::words::Language;
 /// Its detail is what was typed, or the words of the system or of the receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", content = "detail", rename_all = "snake_case")]
-pub(super) enum AlarmFailure {
+pub enum AlarmFailure {
     Name,
     NameTaken(String),
     NoSuchName(String),

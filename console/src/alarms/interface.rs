@@ -8,7 +8,7 @@ use axum::{
     routing::{get, post},
 };
 use futures_util::future::join_all;
-use havre_runtime::admin::api::{Caller, RefusedRequest};
+use havre_runtime::api::routes::{Caller, RefusedRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -28,10 +28,10 @@ use crate::{
     words::Language,
 };
 
-pub(super) const ALARMS: &str = "/api/v1/alarms";
-pub(super) const ADD: &str = "/api/v1/alarms/add";
-pub(super) const REMOVE: &str = "/api/v1/alarms/remove";
-pub(super) const TEST: &str = "/api/v1/alarms/test";
+pub const ALARMS: &str = "/api/v1/alarms";
+pub const ADD: &str = "/api/v1/alarms/add";
+pub const REMOVE: &str = "/api/v1/alarms/remove";
+pub const TEST: &str = "/api/v1/alarms/test";
 pub(super) const DELIVERIES: &str = "/api/v1/alarms/deliveries";
 const TEST_HERE: &str = "/api/v1/alarms/test-here";
 
@@ -43,34 +43,34 @@ const SHOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const SHOWN_FRESH: Duration = Duration::from_secs(3);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct AlarmsReply {
-    pub(super) receivers: Vec<ShownReceiver>,
+pub struct AlarmsReply {
+    pub receivers: Vec<ShownReceiver>,
     /// The last ones of the nodes that answer, newest first.
-    pub(super) deliveries: Vec<AlarmDelivery>,
+    pub deliveries: Vec<AlarmDelivery>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct ShownReceiver {
-    pub(super) name: String,
-    pub(super) language: Language,
+pub struct ShownReceiver {
+    pub name: String,
+    pub language: Language,
     /// Where messages go, without secrets.
-    pub(super) target: String,
+    pub target: String,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct ReceiverName {
-    pub(super) name: String,
+pub struct ReceiverName {
+    pub name: String,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct AlarmTestResult {
+pub struct AlarmTestResult {
     pub(super) node: String,
     /// Absent if the message was sent.
-    pub(super) failure: Option<AlarmFailure>,
+    pub failure: Option<AlarmFailure>,
 }
 
 impl AlarmTestResult {
-    pub(super) fn told(&self, l: Language) -> String {
+    pub fn told(&self, l: Language) -> String {
         match &self.failure {
             None => words::test_sent(l, &self.node),
             Some(failure) => words::test_failed(l, &self.node, failure.told(l)),

@@ -25,7 +25,7 @@ use crate::words::Language;
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum MailSecurity {
+pub enum MailSecurity {
     /// Encrypted after the greeting; port 587.
     #[default]
     Starttls,
@@ -46,20 +46,20 @@ impl MailSecurity {
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(super) struct MailTarget {
+pub struct MailTarget {
     /// `HOST` or `HOST:PORT`.
-    pub(super) server: String,
+    pub server: String,
     #[serde(default)]
-    pub(super) security: MailSecurity,
-    pub(super) from: String,
-    pub(super) to: Vec<String>,
+    pub security: MailSecurity,
+    pub from: String,
+    pub to: Vec<String>,
     #[serde(default)]
-    pub(super) user: String,
+    pub user: String,
     #[serde(default)]
-    pub(super) password: String,
+    pub password: String,
     /// PEM; trusted beside the system's authorities.
     #[serde(default)]
-    pub(super) authority: String,
+    pub authority: String,
 }
 
 impl MailTarget {

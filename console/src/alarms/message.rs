@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use havre_core::verdict::Protection;
-use havre_runtime::events::{shown, time::stamp};
+use havre_runtime::{events::time::stamp, terminal};
 use serde::Serialize;
 
 use super::words;
@@ -64,9 +64,9 @@ impl AlarmMessage {
 
 /// Text that may come from a script or a receiver, as one bounded line.
 pub(super) fn one_line(text: &str) -> String {
-    shown::line(&text.chars().take(LINE_CHARS_MAX).collect::<String>()).into_owned()
+    terminal::line(&text.chars().take(LINE_CHARS_MAX).collect::<String>()).into_owned()
 }
 
-pub(super) fn utc(ms: u64) -> String {
+pub fn utc(ms: u64) -> String {
     format!("{} UTC", &stamp(UNIX_EPOCH + Duration::from_millis(ms))[..19])
 }

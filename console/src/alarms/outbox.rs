@@ -32,13 +32,13 @@ pub(super) enum DeliveryStage {
 
 /// One alarm for one receiver on one node. Moments are milliseconds since 1970.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub(super) struct AlarmDelivery {
+pub struct AlarmDelivery {
     pub(super) receiver: String,
     pub(super) node: String,
-    pub(super) title: String,
+    pub title: String,
     /// Absent in a test.
     pub(super) about: Option<AlarmSubject>,
-    pub(super) raised_ms: u64,
+    pub raised_ms: u64,
     pub(super) stage: DeliveryStage,
     /// When it reached this stage.
     pub(super) stage_ms: u64,

@@ -89,7 +89,7 @@ fn card(visit: &Visit, ShownReceiver { name, language, target }: &ShownReceiver)
     }
 }
 
-pub(super) fn outcome(l: Language, delivery: &AlarmDelivery) -> (Tone, String) {
+pub fn outcome(l: Language, delivery: &AlarmDelivery) -> (Tone, String) {
     let AlarmDelivery { node, receiver, .. } = delivery;
     // Bad news do not look good for having been delivered.
     let news = delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));

@@ -10,20 +10,20 @@ use crate::words::Language;
 
 const PORT: u16 = 162;
 /// Havre has no enterprise number. This is below `netSnmpPlaypen`, which is free for local use.
-pub(super) const OID_DEFAULT: &str = "1.3.6.1.4.1.8072.9999.9999.9452";
+pub const OID_DEFAULT: &str = "1.3.6.1.4.1.8072.9999.9999.9452";
 /// Of each text, so that a trap fits into one frame.
 const TEXT_BYTES_MAX: usize = 450;
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(super) struct TrapTarget {
+pub struct TrapTarget {
     /// `HOST` or `HOST:PORT`.
-    pub(super) receiver: String,
+    pub receiver: String,
     /// Empty: `public`.
     #[serde(default)]
-    pub(super) community: String,
+    pub community: String,
     /// The root of the trap's identifiers; empty: the default.
     #[serde(default)]
-    pub(super) oid: String,
+    pub oid: String,
 }
 
 impl TrapTarget {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use havre_runtime::admin::remote::exchange;
+use havre_runtime::api::remote::exchange;
 use http_body_util::Full;
 use hyper::{
     Request, Uri,
@@ -27,7 +27,7 @@ use crate::words::Language;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum WebhookFormat {
+pub enum WebhookFormat {
     /// A field `text`, as Slack and its like show it, and fields for programs.
     #[default]
     Text,
@@ -36,14 +36,14 @@ pub(crate) enum WebhookFormat {
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(super) struct WebhookTarget {
+pub struct WebhookTarget {
     /// `USER:PASSWORD@` before the host is sent as HTTP Basic.
-    pub(super) url: String,
+    pub url: String,
     #[serde(default)]
-    pub(super) format: WebhookFormat,
+    pub format: WebhookFormat,
     /// PEM; trusted beside the system's authorities.
     #[serde(default)]
-    pub(super) authority: String,
+    pub authority: String,
 }
 
 struct Place {

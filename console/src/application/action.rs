@@ -6,7 +6,7 @@ use havre_core::{
     status::{DrainState, Phase, State},
     verdict::{DataChoice, Protection},
 };
-use havre_runtime::admin::{client::escaped, order::word_of};
+use havre_runtime::api::{client::escaped, order::word_of};
 use maud::{Markup, html};
 
 use super::{refusal, words};

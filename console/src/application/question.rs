@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use havre_core::{effect::ModuleOrder, status::State};
-use havre_runtime::daemon::STOP_TIMEOUT;
+use havre_runtime::node::daemon::STOP_TIMEOUT;
 use maud::html;
 use serde::Deserialize;
 

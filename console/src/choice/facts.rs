@@ -12,9 +12,9 @@ use havre_core::{
     status::{Phase, State},
 };
 use havre_runtime::{
-    admin::{api::RefusedRequest, client::ClientError},
-    block::image_paths,
+    api::{client::ClientError, routes::RefusedRequest},
     events::{log, time::ms_of_stamp},
+    volume::block::image_paths,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

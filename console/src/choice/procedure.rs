@@ -10,13 +10,12 @@ use havre_core::{
     status::{ModuleStatus, Phase, State, WaitReason},
 };
 use havre_runtime::{
-    admin::{
-        api::Caller,
+    api::{
         client::ClientError,
         distribution::{DistributionRefused, PackageDistribution},
+        routes::Caller,
     },
-    modules::ModuleFolders,
-    package::CONFIGURATION,
+    packages::{ModuleFolders, archive::CONFIGURATION},
 };
 use thiserror::Error;
 use tokio::time::sleep;

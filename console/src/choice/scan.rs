@@ -44,7 +44,7 @@ pub(crate) struct CopyContent {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct CopyScan {
+pub struct CopyScan {
     /// Also count the files changed since then, in milliseconds since 1970.
     #[arg(long)]
     pub(super) since_ms: Option<u64>,
@@ -69,7 +69,7 @@ impl CopyScan {
     }
 
     /// What that process does.
-    pub(crate) fn print(&self) -> io::Result<()> {
+    pub fn print(&self) -> io::Result<()> {
         Ok(serde_json::to_writer(io::stdout(), &self.count(Instant::now() + COUNT_LIMIT))?)
     }
 

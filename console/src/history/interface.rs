@@ -6,7 +6,7 @@ use axum::{
     http::StatusCode,
     routing::get,
 };
-use havre_runtime::admin::api::RefusedRequest;
+use havre_runtime::api::routes::RefusedRequest;
 use schemars::JsonSchema;
 use serde::Serialize;
 

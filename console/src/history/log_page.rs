@@ -4,7 +4,7 @@ use axum::{
     extract::Query,
     response::{IntoResponse, Response},
 };
-use havre_runtime::{admin::client::escaped, events::shown};
+use havre_runtime::{api::client::escaped, terminal};
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -73,7 +73,7 @@ pub(super) async fn show(visit: Visit, Query(query): Query<LogPageQuery>) -> Res
                         (moment(*at_ms))
                         pre.t-bad[entry.level == 'C'].t-warn[entry.level == 'W'] {
                             b { (module.members[*node]) } " " (entry.level) " "
-                            (shown::line(&entry.text))
+                            (terminal::line(&entry.text))
                         }
                     }
                 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use havre_runtime::{
-    admin::{
+    api::{
         LogReply,
         client::{AdminClient, escaped},
     },

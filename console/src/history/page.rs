@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use havre_core::event::EventKind;
-use havre_runtime::admin::client::escaped;
+use havre_runtime::api::client::escaped;
 use maud::{Markup, html};
 use serde::Deserialize;
 

@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::{join, join_all};
 use havre_core::{event::EventKind, ids::NodeId};
-use havre_runtime::{admin::client::escaped, events::log::LogEntry};
+use havre_runtime::{api::client::escaped, events::log::LogEntry};
 
 use super::{
     incident::{self, Incident},

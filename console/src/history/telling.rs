@@ -7,7 +7,7 @@ use havre_core::{
     resource::ResourceState,
     status::{Phase, State, StateReason, WaitReason},
 };
-use havre_runtime::events::shown;
+use havre_runtime::terminal;
 
 use super::{
     incident::{Incident, IncidentCause, IncidentLoss, WaitPrecision, cause},
@@ -36,7 +36,7 @@ pub(super) fn headline(l: Language, incident: &Incident) -> String {
         Some(node) => words::took_over(l, cause, node),
         None => cause,
     };
-    shown::line(&whole).into_owned()
+    terminal::line(&whole).into_owned()
 }
 
 /// How long users waited, and what was lost; empty if the logs prove nothing.
@@ -118,7 +118,7 @@ pub(super) fn steps(l: Language, story: &ModuleStory, place: usize) -> Vec<Incid
     let mut steps: Vec<IncidentStep<'_>> = Vec::new();
     for event in story.evidence.during(time_of(story, place)) {
         let Some((tone, text)) = step(l, &story.evidence, event) else { continue };
-        let text = shown::line(&text).into_owned();
+        let text = terminal::line(&text).into_owned();
         if steps.len() < STEPS_MAX && steps.last().is_none_or(|last| last.text != text) {
             steps.push(IncidentStep { event, tone, text });
         }

@@ -10,7 +10,7 @@ use super::words;
 use crate::{picture::ModulePicture, words::Language};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tone {
+pub enum Tone {
     Ok,
     Warn,
     Bad,
@@ -36,7 +36,7 @@ impl Tone {
         }
     }
 
-    pub(crate) const fn class(self) -> &'static str {
+    pub const fn class(self) -> &'static str {
         ["ok", "warn", "bad", "off"][self as usize]
     }
 }

@@ -12,8 +12,8 @@ use havre_core::{
     status::WaitReason,
     verdict::{DataChoice, Protection, Verdict, VerdictAdvice, VerdictCause},
 };
-pub(crate) use havre_runtime::admin::VerdictSentences;
-use havre_runtime::quarantine::CONFIRM_COMMAND;
+pub(crate) use havre_runtime::api::VerdictSentences;
+use havre_runtime::volume::quarantine::CONFIRM_COMMAND;
 
 use super::{ClusterPicture, ModulePicture};
 use crate::words::Language;

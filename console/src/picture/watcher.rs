@@ -14,9 +14,9 @@ use std::{
 };
 
 use havre_runtime::{
-    admin::{NodeDescription, NodeSnapshot},
-    host::SHOW_TRACE,
-    modules::ModuleFolders,
+    api::{NodeDescription, NodeSnapshot},
+    packages::ModuleFolders,
+    system::host::SHOW_TRACE,
 };
 use tokio::{
     sync::{Notify, mpsc},

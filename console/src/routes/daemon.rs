@@ -1,23 +1,22 @@
-//! The routes that `havre_runtime::admin` serves, for the description of the interface.
+//! The routes that `havre_runtime::api` serves, for the description of the interface.
 
 use havre_core::checks_record::LoopStatus;
 use havre_runtime::{
-    admin::{
+    api::{
         ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames, NodeSnapshot,
         RemovedModule, StagedConfiguration,
-        api::{self, checks, quarantine, verification},
         configuration::StageQuery,
+        routes::{self, checks, quarantine, verification},
     },
-    modules::setup::SetupReport,
-    quarantine::QuarantineReport,
-    verification::VerificationReport,
+    packages::setup::SetupReport,
+    volume::{quarantine::QuarantineReport, verification::VerificationReport},
 };
 
 use super::ApiOperation;
 
 pub(super) fn operations() -> Vec<ApiOperation> {
     let (get, post) = (ApiOperation::get, ApiOperation::post);
-    let log = |path, summary| get(path, summary).query::<api::LogQuery>().answers::<LogReply>();
+    let log = |path, summary| get(path, summary).query::<routes::LogQuery>().answers::<LogReply>();
     vec![
         get("/api/v1/status", "The state of this node.").answers::<NodeSnapshot>(),
         get("/api/v1/about", "Host, system and version.").answers::<NodeDescription>(),
@@ -27,13 +26,13 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         log("/api/v1/commands", "The orders that this node was given."),
         log("/api/v1/modules/{name}/log", "The log of a module."),
         post("/api/v1/modules/{name}/log", "Writes a text into the log.")
-            .query::<api::PrintQuery>()
+            .query::<routes::PrintQuery>()
             .takes_media("text/plain"),
         get("/api/v1/modules/{name}/explain", "Which node of a farm takes a client.")
-            .query::<api::ExplainQuery>()
+            .query::<routes::ExplainQuery>()
             .answers::<ExplainReply>(),
         post("/api/v1/modules/{name}/{order}", "Gives an order to this node.")
-            .query::<api::OrderQuery>(),
+            .query::<routes::OrderQuery>(),
         post("/api/v1/modules/{name}/resource", "Sets a resource.")
             .query::<checks::ResourceQuery>(),
         post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")
@@ -76,11 +75,11 @@ mod tests {
     #[test]
     fn every_route_of_the_daemon_is_described() {
         let sources = [
-            include_str!("../../../runtime/src/admin/api.rs"),
-            include_str!("../../../runtime/src/admin/api/checks.rs"),
-            include_str!("../../../runtime/src/admin/api/quarantine.rs"),
-            include_str!("../../../runtime/src/admin/api/verification.rs"),
-            include_str!("../../../runtime/src/admin/configuration.rs"),
+            include_str!("../../../runtime/src/api/routes.rs"),
+            include_str!("../../../runtime/src/api/routes/checks.rs"),
+            include_str!("../../../runtime/src/api/routes/quarantine.rs"),
+            include_str!("../../../runtime/src/api/routes/verification.rs"),
+            include_str!("../../../runtime/src/api/configuration.rs"),
         ];
         let routes = sources.iter().flat_map(|source| source.split(".route(\"").skip(1));
         let paths = routes.filter_map(|rest| rest.split('"').next());

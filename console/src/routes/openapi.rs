@@ -1,7 +1,7 @@
 //! The OpenAPI 3.1 description, made from the table of routes and the types of the handlers.
 
 use axum::{http::header::CONTENT_TYPE, routing::get};
-use havre_runtime::admin::ErrorReply;
+use havre_runtime::api::ErrorReply;
 use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 

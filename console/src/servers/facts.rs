@@ -10,7 +10,7 @@ use std::{
 };
 
 use axum::{Json, extract::State, routing::get};
-use havre_runtime::block::image_paths;
+use havre_runtime::volume::block::image_paths;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::{process::Command, time::timeout};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use havre_runtime::admin::remote::ADMIN_PORT_DEFAULT;
+use havre_runtime::api::remote::ADMIN_PORT_DEFAULT;
 
 use super::{hearing::heard_by, words};
 use crate::{page::parts::Tone, picture::ClusterPicture, service::Console, words::Language};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use havre_runtime::{
-    admin::remote::ADMIN_PORT_DEFAULT,
-    host::{RESTART_DAEMON, SHOW_TRACE, START_DAEMON, either},
+    api::remote::ADMIN_PORT_DEFAULT,
+    system::host::{RESTART_DAEMON, SHOW_TRACE, START_DAEMON, either},
 };
 use maud::{Markup, html};
 

@@ -11,9 +11,13 @@ use axum::{
     routing::get,
 };
 use havre_runtime::{
-    admin::{NodeDescription, api::RefusedRequest, client::ClientError},
+    api::{
+        NodeDescription,
+        client::ClientError,
+        routes::RefusedRequest,
+        snapshot::{self, SnapshotOptions},
+    },
     events::time::date_of,
-    snapshot::{self, SnapshotOptions},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -14,8 +14,8 @@ use havre_core::config::{
     text::decode,
 };
 use havre_runtime::{
-    admin::api::{Caller, RefusedRequest},
-    package::CONFIGURATION,
+    api::routes::{Caller, RefusedRequest},
+    packages::archive::CONFIGURATION,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use havre_core::{effect::ModuleOrder, status::State};
-use havre_runtime::admin::{
-    api::Caller,
+use havre_runtime::api::{
     distribution::{DistributionReport, PackageDistribution},
+    routes::Caller,
 };
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -20,13 +20,13 @@ use axum::{
 use futures_util::future::join_all;
 use havre_core::wire::frame::MODULES_MAX;
 use havre_runtime::{
-    admin::{
-        api::{Caller, RefusedRequest},
+    api::{
         client::ClientError,
         distribution::NodeObjection,
+        routes::{Caller, RefusedRequest},
     },
-    cluster::random,
-    store::{create_private_dir, write_private},
+    network::cluster::random,
+    system::store::{create_private_dir, write_private},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use havre_runtime::{
-    modules::ModuleFolders,
-    package::{CONFIGURATION, Package, PackedFile},
+use havre_runtime::packages::{
+    ModuleFolders,
+    archive::{CONFIGURATION, Package, PackedFile},
 };
 
 use super::{

@@ -8,7 +8,9 @@ use axum::{
 };
 use havre_core::verdict::VerdictCause;
 use havre_runtime::{
-    admin::client::escaped, events::time::ms_of_stamp, modules::KEPT, package::CONFIGURATION,
+    api::client::escaped,
+    events::time::ms_of_stamp,
+    packages::{KEPT, archive::CONFIGURATION},
 };
 use maud::{Markup, html};
 use serde::Deserialize;

@@ -9,9 +9,9 @@ use havre_core::{
     status::{Phase, State},
     verdict::VerdictCause,
 };
-use havre_runtime::{
-    modules::ModuleError,
-    package::{CONFIGURATION, Package},
+use havre_runtime::packages::{
+    ModuleError,
+    archive::{CONFIGURATION, Package},
 };
 use schemars::JsonSchema;
 use serde::Deserialize;

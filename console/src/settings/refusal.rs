@@ -5,8 +5,8 @@ use std::io;
 use axum::http::StatusCode;
 use havre_core::config::error::ConfigErrors;
 use havre_runtime::{
-    admin::{api::RefusedRequest, distribution::NodeObjection},
-    modules::ModuleError,
+    api::{distribution::NodeObjection, routes::RefusedRequest},
+    packages::ModuleError,
 };
 use tokio::task::JoinError;
 

@@ -12,7 +12,7 @@ use havre_core::config::{
     difference::ConfigurationChange,
     error::{Severity, TextPosition},
 };
-use havre_runtime::package::CONFIGURATION;
+use havre_runtime::packages::archive::CONFIGURATION;
 use maud::{Markup, html};
 use tokio::time::timeout;
 

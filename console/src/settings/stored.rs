@@ -6,7 +6,7 @@ use havre_core::{
     config::{cluster::ClusterConfig, text::TEXT_BYTES_MAX},
     ids::ModuleId,
 };
-use havre_runtime::{modules::ModuleFolders, package::Package};
+use havre_runtime::packages::{ModuleFolders, archive::Package};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! The words of the settings.
 
-use havre_runtime::host::DAEMON_USER;
+use havre_runtime::system::host::DAEMON_USER;
 
 pub(super) mod labels;
 

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 
 use havre_core::config::module::ServiceMode;
 use havre_runtime::{
-    host::either,
-    modules::fill::repeated,
-    package::{CONFIGURATION, Package, PackedFile},
+    packages::{
+        archive::{CONFIGURATION, Package, PackedFile},
+        fill::repeated,
+    },
+    system::host::either,
 };
 
 use super::{
@@ -20,11 +22,11 @@ use super::{
 };
 use crate::words::Language;
 
-pub(super) struct KnownApplication {
+pub struct KnownApplication {
     /// Its name in commands, and that of its module unless another is given.
-    pub(super) key: &'static str,
+    pub key: &'static str,
     pub(super) title: fn(Language) -> String,
-    pub(super) about: fn(Language) -> String,
+    pub about: fn(Language) -> String,
     pub(super) mode: ServiceMode,
     /// Path and text of each file.
     template: &'static [(&'static str, &'static str)],
@@ -88,7 +90,7 @@ const DIRECTORY: &str = "DIRECTORY";
 const UNITS: [&str; 3] = ["/etc/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
 const NGINX: &str = "/usr/sbin/nginx";
 
-pub(super) static APPLICATIONS: &[KnownApplication] = either(ON_LINUX, windows::ON_WINDOWS);
+pub static APPLICATIONS: &[KnownApplication] = either(ON_LINUX, windows::ON_WINDOWS);
 
 const ON_LINUX: &[KnownApplication] = &[
     KnownApplication {
@@ -205,7 +207,7 @@ const ON_LINUX: &[KnownApplication] = &[
 ];
 
 impl KnownApplication {
-    pub(super) fn named(key: &str) -> Option<&'static Self> {
+    pub fn named(key: &str) -> Option<&'static Self> {
         APPLICATIONS.iter().find(|application| application.key == key)
     }
 
@@ -269,7 +271,7 @@ fn named_services(values: &SetupValues) -> ApplicationNeeds {
 }
 
 /// The module that runs any services in that mode.
-pub(crate) fn generic_module(mode: ServiceMode) -> Option<Package> {
+pub fn generic_module(mode: ServiceMode) -> Option<Package> {
     let key = if mode == ServiceMode::Farm { "farm" } else { "service" };
     KnownApplication::named(key).map(KnownApplication::package)
 }

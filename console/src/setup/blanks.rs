@@ -9,7 +9,7 @@ use havre_core::config::{
     edit::offset_of,
     error::{Diagnostic, TextPosition},
 };
-use havre_runtime::{modules::fill, package::CONFIGURATION};
+use havre_runtime::packages::{archive::CONFIGURATION, fill};
 
 use super::question::{AnswerKind, SetupQuestion, SetupValues};
 

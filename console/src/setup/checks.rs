@@ -18,22 +18,22 @@ use super::{
 use crate::{page::parts::Tone, words::Language};
 
 #[derive(Debug)]
-pub(super) struct SetupFinding {
+pub struct SetupFinding {
     /// [`Tone::Bad`] keeps the set-up from going on.
-    pub(super) tone: Tone,
-    pub(super) sentence: String,
+    pub tone: Tone,
+    pub sentence: String,
     /// Quoted from files.
-    pub(super) lines: Vec<String>,
+    pub lines: Vec<String>,
     /// Any one of them corrects it.
-    pub(super) offers: Vec<RepairOffer>,
+    pub offers: Vec<RepairOffer>,
 }
 
 #[derive(Debug)]
-pub(super) struct RepairOffer {
-    pub(super) label: String,
-    pub(super) command: String,
+pub struct RepairOffer {
+    pub label: String,
+    pub command: String,
     /// Each with its node.
-    pub(super) repairs: Vec<(String, SetupRepair)>,
+    pub repairs: Vec<(String, SetupRepair)>,
 }
 
 impl RepairOffer {
@@ -43,7 +43,7 @@ impl RepairOffer {
     }
 
     /// Names it in a form; another one as soon as it would do something else.
-    pub(super) fn digest(&self) -> String {
+    pub fn digest(&self) -> String {
         let json = serde_json::to_vec(&self.repairs).expect("plain values");
         blake3::hash(&json).to_hex()[..32].to_owned()
     }

@@ -5,8 +5,8 @@
 use std::{fs, path::PathBuf};
 
 use havre_runtime::{
-    cluster,
-    store::{create_private_dir, write_new_private},
+    network::cluster,
+    system::store::{create_private_dir, write_new_private},
 };
 use serde::{Deserialize, Serialize};
 

@@ -6,11 +6,11 @@
 //! the first server has installed its own.
 
 pub(super) mod code;
-pub(super) mod founding;
+pub mod founding;
 mod handshake;
 mod invitation;
 mod welcome;
-pub(super) mod words;
+pub mod words;
 
 use std::{
     fs,
@@ -23,10 +23,9 @@ use std::{
 use anyhow::Result;
 use axum::{Router, extract::DefaultBodyLimit};
 use havre_runtime::{
-    cluster::{ClusterError, ClusterMembership},
-    daemon::Ports,
-    store::{create_private_dir, write_private},
-    witness,
+    network::cluster::{ClusterError, ClusterMembership},
+    node::{daemon::Ports, witness},
+    system::store::{create_private_dir, write_private},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::sleep};
@@ -54,10 +53,10 @@ struct UnjoinedMachine {
 
 /// What the daemon leaves for `havre setup`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SetupNotice {
-    pub(super) code: String,
-    pub(super) port: u16,
-    pub(super) addresses: Vec<IpAddr>,
+pub struct SetupNotice {
+    pub code: String,
+    pub port: u16,
+    pub addresses: Vec<IpAddr>,
 }
 
 fn folder(state_dir: &Path) -> PathBuf {
@@ -65,7 +64,7 @@ fn folder(state_dir: &Path) -> PathBuf {
 }
 
 impl SetupNotice {
-    pub(super) fn read(state_dir: &Path) -> Result<Self> {
+    pub fn read(state_dir: &Path) -> Result<Self> {
         Ok(serde_json::from_slice(&fs::read(folder(state_dir).join("notice"))?)?)
     }
 
@@ -76,7 +75,7 @@ impl SetupNotice {
 }
 
 /// Whether this machine is a node or a witness; one that is damaged counts, too.
-pub(super) fn has_joined(state_dir: &Path) -> bool {
+pub fn has_joined(state_dir: &Path) -> bool {
     !matches!(ClusterMembership::load(state_dir), Err(ClusterError::NotMember(_)))
         || !witness::disk::clusters(state_dir).is_ok_and(|all| all.is_empty())
 }

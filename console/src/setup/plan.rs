@@ -11,9 +11,12 @@ use havre_core::{
     ids::ModuleId,
 };
 use havre_runtime::{
-    host::quoted,
-    modules::{self, InstalledModule, ModuleError, ModuleFolders, fill},
-    package::{CONFIGURATION, Package},
+    packages::{
+        self, InstalledModule, ModuleError, ModuleFolders,
+        archive::{CONFIGURATION, Package},
+        fill,
+    },
+    system::host::quoted,
 };
 
 use super::{
@@ -26,38 +29,38 @@ use super::{
 };
 
 #[derive(Clone)]
-pub(super) struct SetupPlan {
+pub struct SetupPlan {
     /// `None`: somebody brought the package.
     pub(super) application: Option<&'static KnownApplication>,
     pub(super) package: Package,
     /// Of the module.
-    pub(super) name: String,
+    pub name: String,
     /// As they were typed or found.
-    pub(super) values: SetupValues,
+    pub values: SetupValues,
 }
 
 /// A plan whose answers are good.
-pub(super) struct PlannedModule {
+pub struct PlannedModule {
     pub(super) application: Option<&'static KnownApplication>,
-    pub(super) name: String,
+    pub name: String,
     pub(super) id: ModuleId,
     /// One for each question.
     pub(super) values: SetupValues,
     /// Of `userconfig.xml`.
     pub(super) text: String,
     pub(super) zip: Vec<u8>,
-    pub(super) config: ModuleConfig,
+    pub config: ModuleConfig,
     pub(super) notices: Vec<Diagnostic>,
-    pub(super) members: Vec<String>,
+    pub members: Vec<String>,
 }
 
 impl SetupPlan {
-    pub(super) fn of(application: &'static KnownApplication, values: SetupValues) -> Self {
+    pub fn of(application: &'static KnownApplication, values: SetupValues) -> Self {
         let (package, name) = (application.package(), application.key.to_owned());
         Self { application: Some(application), package, name, values }
     }
 
-    pub(super) fn of_package(bytes: &[u8], name: String) -> SetupResult<Self> {
+    pub fn of_package(bytes: &[u8], name: String) -> SetupResult<Self> {
         let package = Package::read(bytes).map_err(SetupRefusal::quoting)?;
         Ok(Self { application: None, package, name, values: SetupValues::new() })
     }
@@ -69,26 +72,26 @@ impl SetupPlan {
 
     fn blanks(&self, site: &SetupSite) -> Vec<blanks::PackageBlank> {
         // Variables stand for themselves: their values change with the name that is being asked.
-        let names = modules::environment(&site.state_dir, &self.name).into_keys();
+        let names = packages::environment(&site.state_dir, &self.name).into_keys();
         let environment: BTreeMap<_, _> = names.map(|n| (n.clone(), format!("%{n}%"))).collect();
         blanks::of(&self.text(), site.membership.config(), &environment)
     }
 
-    pub(super) fn questions(&self, site: &SetupSite) -> Vec<SetupQuestion> {
+    pub fn questions(&self, site: &SetupSite) -> Vec<SetupQuestion> {
         match self.application {
             Some(application) => application.questions(),
             None => self.blanks(site).into_iter().map(|blank| blank.question).collect(),
         }
     }
 
-    pub(super) fn answer<'a>(&'a self, question: &'a SetupQuestion) -> &'a str {
+    pub fn answer<'a>(&'a self, question: &'a SetupQuestion) -> &'a str {
         self.values.get(&question.name).unwrap_or(&question.usual)
     }
 
     /// Checks the answers, and the module against the others of this node. Blocks.
     pub(super) fn module(mut self, site: &SetupSite, id: ModuleId) -> SetupResult<PlannedModule> {
         let (l, cluster) = (site.language, site.membership.config());
-        modules::check_name(&self.name)
+        packages::check_name(&self.name)
             .map_err(|_| words::bad_answer(l, words::name(l), &self.name, words::name_help(l)))?;
         let mut values = SetupValues::new();
         for question in self.questions(site) {
@@ -165,7 +168,7 @@ impl PlannedModule {
     }
 
     /// Whether one server must be chosen to begin with.
-    pub(super) fn is_mirror(&self) -> bool {
+    pub fn is_mirror(&self) -> bool {
         self.config.service.mode == ServiceMode::Mirror
     }
 
@@ -186,7 +189,7 @@ pub(super) fn command_for(application: Option<&KnownApplication>) -> String {
     format!("havre setup {}", what.as_deref().unwrap_or("--package FILE"))
 }
 
-pub(super) fn virtual_addresses(config: &ModuleConfig) -> Vec<IpAddr> {
+pub fn virtual_addresses(config: &ModuleConfig) -> Vec<IpAddr> {
     config.interfaces.iter().flat_map(|card| &card.addresses).map(|one| one.addr).collect()
 }
 

@@ -8,11 +8,10 @@ use havre_core::{
     replication::quarantine::CopyReplacement, status::State,
 };
 use havre_runtime::{
-    admin::{distribution::PackageDistribution, order::word_of},
-    host::quoted,
-    modules::ModuleFolders,
-    package::CONFIGURATION,
-    quarantine::QuarantineConsent,
+    api::{distribution::PackageDistribution, order::word_of},
+    packages::{ModuleFolders, archive::CONFIGURATION},
+    system::host::quoted,
+    volume::quarantine::QuarantineConsent,
 };
 
 use super::{
@@ -32,10 +31,10 @@ use crate::{quarantine::concern_text, words::Language};
 const ORDER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// A plan with what its servers say of it now.
-pub(super) struct CheckedPlan {
-    pub(super) module: PlannedModule,
-    pub(super) surveys: Vec<(String, ServerSurvey)>,
-    pub(super) findings: Vec<SetupFinding>,
+pub struct CheckedPlan {
+    pub module: PlannedModule,
+    pub surveys: Vec<(String, ServerSurvey)>,
+    pub findings: Vec<SetupFinding>,
 }
 
 /// The module of a plan, unless an answer is wrong or the name is taken.
@@ -69,14 +68,14 @@ async fn is_unfinished(site: &SetupSite, module: &PlannedModule) -> SetupResult<
 }
 
 impl CheckedPlan {
-    pub(super) async fn of(site: &SetupSite, plan: SetupPlan) -> SetupResult<Self> {
+    pub async fn of(site: &SetupSite, plan: SetupPlan) -> SetupResult<Self> {
         let module = admit(site, plan).await?;
         let surveys = survey::of(site, &module).await?;
         let findings = checks::judge(site.language, &module, &surveys);
         Ok(Self { module, surveys, findings })
     }
 
-    pub(super) fn check_passed(&self, site: &SetupSite) -> SetupResult<()> {
+    pub fn check_passed(&self, site: &SetupSite) -> SetupResult<()> {
         let Some(obstacle) = checks::obstacle(&self.findings) else { return Ok(()) };
         Err(words::correct_first(site.language, &obstacle.sentence).into())
     }
@@ -99,7 +98,7 @@ impl CheckedPlan {
     }
 
     /// Whether the data of this server can replace those of the other.
-    pub(super) fn check_choice(
+    pub fn check_choice(
         &self,
         site: &SetupSite,
         keep: &str,
@@ -124,7 +123,7 @@ impl CheckedPlan {
 
     /// Returns when every server has taken its order. `keep` and `is_confirmed` matter for a mirror
     /// only.
-    pub(super) async fn protect(
+    pub async fn protect(
         &self,
         site: &SetupSite,
         keep: &str,

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, num::NonZeroU16};
 
-use havre_runtime::host::either;
+use havre_runtime::system::host::either;
 
 use super::{SetupResult, words};
 use crate::words::Language;
@@ -32,15 +32,15 @@ pub(super) enum AnswerKind {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct SetupQuestion {
-    pub(super) name: String,
+pub struct SetupQuestion {
+    pub name: String,
     pub(super) kind: AnswerKind,
     /// The answer unless another is given; may be empty.
     pub(super) usual: String,
 }
 
 impl SetupQuestion {
-    pub(super) fn label(&self, l: Language) -> String {
+    pub fn label(&self, l: Language) -> String {
         match self.kind {
             AnswerKind::Address => words::address(l),
             AnswerKind::Folder => words::folder(l),
@@ -66,7 +66,7 @@ impl SetupQuestion {
     }
 
     /// The answer as it goes into the module.
-    pub(super) fn take(&self, l: Language, typed: &str) -> SetupResult<String> {
+    pub fn take(&self, l: Language, typed: &str) -> SetupResult<String> {
         let refusal = || words::bad_answer(l, self.label(l), typed, self.help(l)).into();
         self.kind.read(typed).ok_or_else(refusal)
     }

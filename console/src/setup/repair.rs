@@ -9,8 +9,8 @@ use std::{
 
 use axum::{Extension, Json, extract::State, routing::post};
 use havre_runtime::{
-    admin::api::{Caller, RefusedRequest},
-    host::quoted,
+    api::routes::{Caller, RefusedRequest},
+    system::host::quoted,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ const PATH: &str = "/api/v1/setup/repair";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum SetupRepair {
+pub enum SetupRepair {
     DisableService(String),
     StopService(String),
     MakeFolder(String),
@@ -42,7 +42,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 /// Makes each on its node, up to the first that fails.
-pub(super) async fn make(site: &SetupSite, repairs: &[(String, SetupRepair)]) -> SetupResult<()> {
+pub async fn make(site: &SetupSite, repairs: &[(String, SetupRepair)]) -> SetupResult<()> {
     for (node, repair) in repairs {
         let done = site.client(node).post::<()>(PATH, repair).await;
         done.map_err(|error| site.failed_on(node, format!("{repair}: {error}")))?;

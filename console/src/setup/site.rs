@@ -4,8 +4,8 @@ use std::{fmt::Display, path::PathBuf, time::Duration};
 
 use futures_util::future::join_all;
 use havre_runtime::{
-    admin::client::{AdminClient, ClientError},
-    cluster::ClusterMembership,
+    api::client::{AdminClient, ClientError},
+    network::cluster::ClusterMembership,
 };
 use tokio::time::{Instant, sleep};
 
@@ -15,12 +15,12 @@ use crate::{visit::Visit, words::Language};
 pub(super) const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
-pub(super) struct SetupSite {
-    pub(super) state_dir: PathBuf,
-    pub(super) membership: ClusterMembership,
-    pub(super) language: Language,
+pub struct SetupSite {
+    pub state_dir: PathBuf,
+    pub membership: ClusterMembership,
+    pub language: Language,
     /// As the command log names them.
-    pub(super) person: String,
+    pub person: String,
 }
 
 impl SetupSite {
@@ -38,13 +38,13 @@ impl SetupSite {
     }
 
     /// By which people know a server whose name says little.
-    pub(super) fn address_of(&self, node: &str) -> &str {
+    pub fn address_of(&self, node: &str) -> &str {
         let cluster = self.membership.config();
         let mut all = cluster.lans.iter().flat_map(|lan| &lan.nodes);
         all.find(|one| cluster.name_of(one.node) == node).map_or("", |one| &one.addr)
     }
 
-    pub(super) fn client(&self, node: &str) -> AdminClient {
+    pub fn client(&self, node: &str) -> AdminClient {
         let own = AdminClient::of(&self.state_dir).on_behalf(&self.person);
         if node == self.membership.name() { own } else { own.on_node(node) }
     }
@@ -70,7 +70,7 @@ impl SetupSite {
 }
 
 /// Repeats what fails for as long as daemons have not started, or not heard each other.
-pub(super) async fn patiently<T, E, A: Future<Output = Result<T, E>>>(
+pub async fn patiently<T, E, A: Future<Output = Result<T, E>>>(
     patience: Duration,
     attempt: impl Fn() -> A,
 ) -> Result<T, E> {

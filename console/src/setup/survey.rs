@@ -15,7 +15,7 @@ use axum::{
     extract::State,
     routing::{get, post},
 };
-use havre_runtime::admin::{NodeDescription, api::RefusedRequest};
+use havre_runtime::api::{NodeDescription, routes::RefusedRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +51,7 @@ const COUNTING: Duration = Duration::from_secs(3);
 type InstalledApplications = BTreeMap<String, SetupValues>;
 
 /// What the servers have, this one first.
-pub(super) struct FoundApplications(Vec<(String, InstalledApplications)>);
+pub struct FoundApplications(Vec<(String, InstalledApplications)>);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct SurveyRequest {
@@ -63,13 +63,13 @@ struct SurveyRequest {
 
 /// What is not there has no entry.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub(super) struct ServerSurvey {
+pub struct ServerSurvey {
     pub(super) havre: String,
     /// Of the application's program.
     pub(super) version: Option<String>,
     pub(super) addresses: BTreeMap<String, AddressUse>,
     pub(super) services: BTreeMap<String, ServiceFacts>,
-    pub(super) folders: BTreeMap<String, FolderFacts>,
+    pub folders: BTreeMap<String, FolderFacts>,
     pub(super) files: BTreeMap<String, String>,
 }
 
@@ -82,7 +82,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 impl FoundApplications {
-    pub(super) async fn on(site: &SetupSite) -> SetupResult<Self> {
+    pub async fn on(site: &SetupSite) -> SetupResult<Self> {
         let ask = || site.ask(site.nodes(), |client| async move { client.get(FOUND).await });
         let mut all = patiently(START_PATIENCE, ask).await?;
         all.sort_by_key(|(node, _)| node != site.membership.name());
@@ -90,12 +90,12 @@ impl FoundApplications {
     }
 
     /// The servers that have it, as a list for people.
-    pub(super) fn servers(&self, application: &KnownApplication) -> Option<String> {
+    pub fn servers(&self, application: &KnownApplication) -> Option<String> {
         let having = self.0.iter().filter(|(_, all)| all.contains_key(application.key));
         having.map(|(node, _)| node.clone()).reduce(|list, node| format!("{list}, {node}"))
     }
 
-    pub(super) fn values(&self, application: &KnownApplication) -> SetupValues {
+    pub fn values(&self, application: &KnownApplication) -> SetupValues {
         self.0.iter().find_map(|(_, all)| all.get(application.key)).cloned().unwrap_or_default()
     }
 }

@@ -1,6 +1,6 @@
 //! The words of the steps from the choice of an application on.
 
-use havre_runtime::host::{DAEMON_USER, either};
+use havre_runtime::system::host::{DAEMON_USER, either};
 
 /// Where people find the names of services.
 const MANAGER: &str = either("systemd", "Get-Service");

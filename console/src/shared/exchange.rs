@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, http::StatusCode, routing::post};
-use havre_runtime::admin::api::RefusedRequest;
+use havre_runtime::api::routes::RefusedRequest;
 use tracing::debug;
 
 use super::SharedEntries;

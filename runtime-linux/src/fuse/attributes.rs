@@ -3,7 +3,7 @@
 use rustix::fs::Statx;
 
 use super::abi::ReplyEncoder;
-use crate::volume::fs::device_number;
+use crate::storage::volume::fs::device_number;
 
 /// How long the kernel may keep names and attributes: for ever, since only Havre changes them.
 const KEEP_SECONDS: u64 = 10 * 365 * 86_400;

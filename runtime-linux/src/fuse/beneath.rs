@@ -18,7 +18,7 @@ use rustix::{
 };
 
 use super::mounts_below;
-use crate::volume::fs::open_root;
+use crate::storage::volume::fs::open_root;
 
 pub(super) fn open(directory: &Path) -> Result<OwnedFd, Errno> {
     // A detached mount lacks the mounts inside it, and would serve what they hide instead of EXDEV.

@@ -3,7 +3,7 @@
 //! All mounts of a process share its limit of open files. A quarter is for files that may be
 //! closed, one for files with bytes that no barrier has covered, and one for files without a name;
 //! the rest is for connections and scripts. Further files without a name get a hidden name instead
-//! of a descriptor: [`unnamed`](crate::volume::unnamed).
+//! of a descriptor: [`unnamed`](crate::storage::volume::unnamed).
 
 use std::{
     collections::VecDeque,
@@ -17,7 +17,7 @@ use rustix::{
 };
 
 use super::tree::{DIRECTORY, REGULAR};
-use crate::open_files;
+use crate::process::open_files;
 
 /// Mounts served by this process.
 static MOUNTS: AtomicUsize = AtomicUsize::new(0);

@@ -26,8 +26,8 @@ use super::{
     tree::{DIRECTORY, KIND_MASK, REGULAR, SYMLINK, SharedDescriptor},
 };
 use crate::{
-    pieces::write_at,
-    volume::fs::{device, timestamps},
+    fuse::pieces::write_at,
+    storage::volume::fs::{device, timestamps},
 };
 
 const SET_ID_BITS: u32 = 0o6000;

@@ -3,7 +3,7 @@
 use std::mem::MaybeUninit;
 
 use havre_replication::files::exclusions::HOUSEKEEPING;
-use havre_runtime::storage::PROBE_FILE;
+use havre_runtime::system::storage::PROBE_FILE;
 use rustix::{
     fs::{OFlags, RawDir, SeekFrom, Statx},
     io::Errno,

@@ -38,7 +38,7 @@ use super::{
         DescriptorFate, DescriptorQueue, QueuePlace, open_entry, stat_entry, stat_handle,
     },
 };
-use crate::volume::unnamed;
+use crate::storage::volume::unnamed;
 
 /// Bits of a mode that tell the kind of a file.
 pub(super) const KIND_MASK: u32 = 0o170_000;

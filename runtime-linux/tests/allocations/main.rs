@@ -14,11 +14,13 @@ use havre_core::{
     generation::{Generation, Origin},
     ids::NodeId,
 };
-use havre_linux::image::SYSTEM;
+use havre_linux::storage::image::SYSTEM;
 use havre_runtime::{
-    block::{BlockSettings, BlockVolume, DiskAccess, DiskImage},
     iscsi::IscsiInitiator,
-    volume::link::PeerLink,
+    volume::{
+        block::{BlockSettings, BlockVolume, DiskAccess, DiskImage},
+        link::PeerLink,
+    },
 };
 
 struct CountingAllocator(AtomicU64);

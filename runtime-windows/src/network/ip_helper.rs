@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use havre_runtime::vip::DuplicateDetection;
+use havre_runtime::system::vip::DuplicateDetection;
 use tokio::sync::Notify;
 use tracing::warn;
 use windows_sys::Win32::{

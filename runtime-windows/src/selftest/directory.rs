@@ -9,10 +9,11 @@ use std::{
     time::Instant,
 };
 
+use super::SelftestOptions;
 use anyhow::{Context as _, Result, ensure};
 use havre_runtime::{
-    block::{BLOCK_BYTES, BlockBuffer, DiskAccess, DiskImage},
-    cli::{SelftestArgs, bytes},
+    terminal::bytes,
+    volume::block::{BLOCK_BYTES, BlockBuffer, DiskAccess, DiskImage},
 };
 use windows_sys::Win32::Storage::FileSystem::{FILE_FLAG_NO_BUFFERING, FILE_FLAG_WRITE_THROUGH};
 
@@ -21,7 +22,7 @@ use super::{
     report::{SelftestReport, not_tried},
     server::{self, DiskServer, PIECE_BYTES, piece},
 };
-use crate::{
+use crate::storage::{
     disk::{
         adoption::DiskAdoption,
         attachment::{DiskAttachment, DismountKind},
@@ -59,7 +60,7 @@ struct DirectoryTrial {
     server: Option<DiskServer>,
 }
 
-pub(super) fn check(report: &mut SelftestReport, folder: &Path, args: &SelftestArgs) {
+pub(super) fn check(report: &mut SelftestReport, folder: &Path, args: &SelftestOptions) {
     let place = DiskPlace::of(&folder.join("data"), &[]);
     let settings = server::settings(&place);
     let (target, places) = (DiskAccess::target_of(&settings), vec![place.clone()]);

@@ -12,9 +12,11 @@ use std::{
 use anyhow::{Error, Result, ensure};
 use havre_core::status::VirtualIp;
 use havre_runtime::{
-    cli::bytes,
-    store::Store,
-    vip::{AddressSet, VipSettings},
+    system::{
+        store::Store,
+        vip::{AddressSet, VipSettings},
+    },
+    terminal::bytes,
 };
 use windows_sys::{
     Wdk::System::SystemServices::RtlGetVersion,
@@ -29,13 +31,11 @@ use windows_sys::{
 
 use super::{PATIENCE, TICK, report::not_tried};
 use crate::{
-    clock, codepage,
-    disk::native::powershell,
-    image::resident::ResidentMemory,
-    job::Job,
-    network::{IpHelper, NetworkStack},
-    vip::ModuleAddresses,
-    win32::{bytes_of, check},
+    daemon::clock,
+    network::{IpHelper, NetworkStack, vip::ModuleAddresses},
+    process::job::Job,
+    storage::{disk::native::powershell, image::resident::ResidentMemory},
+    win32::{bytes_of, check, codepage},
 };
 
 /// A longer pause between two ticks is taken for a sleep.

@@ -3,7 +3,7 @@
 use std::{fmt, process::ExitCode};
 
 use anyhow::Result;
-use havre_runtime::cli::dialogue::say;
+use havre_runtime::terminal::say;
 
 /// The error of a check that says nothing about this machine: why, and how to try it.
 #[derive(Debug)]

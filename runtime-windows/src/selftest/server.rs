@@ -12,13 +12,13 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use havre_runtime::{
-    block::{BlockBuffer, BlockSettings, BlockVolume, DiskAccess, DiskImage},
-    cli::dialogue::say,
     iscsi::{self, IscsiInitiator},
+    terminal::say,
+    volume::block::{BlockBuffer, BlockSettings, BlockVolume, DiskAccess, DiskImage},
 };
 
 use super::{PATIENCE, TICK, report::not_tried};
-use crate::{
+use crate::storage::{
     disk::place::DiskPlace,
     image::{SYSTEM, resident::ResidentMemory},
 };

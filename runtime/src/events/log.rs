@@ -19,11 +19,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    shown,
     text::{self, EventNames},
     time,
 };
-use crate::store::create_private_dir;
+use crate::{system::store::create_private_dir, terminal};
 
 /// Size at which a log file is put aside, in bytes.
 const LOG_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -96,8 +95,8 @@ impl LogEntry {
 
     /// The line for people: `| 2021-08-06 08:40:20.909224 | reintegre | E | text`.
     pub fn line(&self) -> String {
-        let (time, source) = (shown::line(&self.time), shown::line(&self.source));
-        format!("| {time} | {source} | {} | {}", self.level, shown::line(&self.text))
+        let (time, source) = (terminal::line(&self.time), terminal::line(&self.source));
+        format!("| {time} | {source} | {} | {}", self.level, terminal::line(&self.text))
     }
 }
 
@@ -137,7 +136,7 @@ impl LogWriter {
         }
         if there.is_some_and(|there| there.len() + line.len() as u64 > LOG_BYTES_MAX) {
             self.files.remove(&log);
-            crate::store::rename(&path, path.with_extension("jsonl.1"))?;
+            crate::system::store::rename(&path, path.with_extension("jsonl.1"))?;
         }
         if !self.files.contains_key(&log) {
             create_private_dir(&self.dir)?;

@@ -25,7 +25,7 @@ use super::{
     log::{LogEntry, LogWriter, NODE_LOG},
     text::{self, EventNames},
 };
-use crate::host::HostSystem;
+use crate::system::host::HostSystem;
 
 /// Entries that may wait for the disk.
 const WAITING_MAX: usize = 4096;

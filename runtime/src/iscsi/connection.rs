@@ -9,7 +9,7 @@ use super::{
     login::{IscsiLogin, SessionName},
     pdu::{NO_TAG, PduHeader, PduQueue, field},
 };
-use crate::block::{REQUESTS_MAX, TRANSFER_BYTES_MAX};
+use crate::volume::block::{REQUESTS_MAX, TRANSFER_BYTES_MAX};
 
 /// Data that are handed to a session's socket at once.
 pub(super) const OUTPUT_BYTES: usize = 128 << 10;

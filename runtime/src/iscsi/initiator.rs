@@ -18,8 +18,8 @@ use super::{
     sense::ScsiSense,
 };
 use crate::{
-    block::{DiskAccess, TRANSFER_BYTES_MAX},
-    cluster::random,
+    network::cluster::random,
+    volume::block::{DiskAccess, TRANSFER_BYTES_MAX},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@ use super::{
     scsi::BLOCK,
     sense::ScsiSense,
 };
-use crate::block::TRANSFER_BYTES_MAX;
+use crate::volume::block::TRANSFER_BYTES_MAX;
 
 /// Vendor, product and revision. Windows makes the device's name of them, so they never change.
 const PRODUCT: &[u8; 28] = b"HAVRE   Replicated disk 0001";

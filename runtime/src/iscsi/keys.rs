@@ -1,6 +1,6 @@
 //! The `key=value` texts of logins, and what the target agrees to (RFC 7143, 6 and 13).
 
-use crate::block::{DiskAccess, TRANSFER_BYTES_MAX};
+use crate::volume::block::{DiskAccess, TRANSFER_BYTES_MAX};
 
 /// Longest text in either direction: what a PDU may carry before anything is agreed.
 pub(super) const TEXT_BYTES_MAX: usize = 8192;

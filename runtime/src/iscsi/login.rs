@@ -10,7 +10,7 @@ use super::{
     keys::{PORTAL_GROUP, SessionTerms, TEXT_BYTES_MAX, offers, value_of},
     pdu::{PduHeader, field, flag, number, opcode},
 };
-use crate::block::{DiskAccess, TRANSFER_BYTES_MAX};
+use crate::volume::block::{DiskAccess, TRANSFER_BYTES_MAX};
 
 /// Stages, as the flags of a login name the present one and the next.
 const SECURITY: u8 = 0;

@@ -15,8 +15,8 @@ use super::{
     target::{CONNECTIONS_MAX, GRACE, IscsiConnectionId, IscsiTarget},
 };
 use crate::{
-    block::{BlockFault, BlockRequest, DiskAccess},
-    cluster::random,
+    network::cluster::random,
+    volume::block::{BlockFault, BlockRequest, DiskAccess},
 };
 
 struct InitiatorSocket {

@@ -9,7 +9,7 @@ use havre_core::time::Instant;
 use tracing::{info, warn};
 
 use super::{login::LoginRefusal, scsi::ScsiWork, sense::ScsiSense};
-use crate::block::BlockOperation;
+use crate::volume::block::BlockOperation;
 
 /// Each kind of trouble is logged once in this time.
 const COMPLAINT_PERIOD: Duration = Duration::from_secs(60);

@@ -8,7 +8,7 @@ use super::{
     pdu::{number, put},
     sense::{SENSE_BYTES, ScsiSense},
 };
-use crate::block::{BLOCK_BYTES, BlockOperation};
+use crate::volume::block::{BLOCK_BYTES, BlockOperation};
 
 const TEST_UNIT_READY: u8 = 0x00;
 const REQUEST_SENSE: u8 = 0x03;

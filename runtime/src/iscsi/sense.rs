@@ -3,7 +3,7 @@
 use std::io;
 
 use super::pdu::{number, put};
-use crate::block::BlockFault;
+use crate::volume::block::BlockFault;
 
 pub(super) const SENSE_BYTES: usize = 18;
 /// Statuses of a command; 0 is good.

@@ -12,7 +12,7 @@ use super::{
     target::IscsiConnectionId,
     tasks::{TaskSet, TaskSetFull},
 };
-use crate::block::DiskAccess;
+use crate::volume::block::DiskAccess;
 
 /// Reasons of a reject.
 const PROTOCOL_ERROR: u32 = 0x04;

@@ -15,7 +15,7 @@ use super::{
     session::SessionTurn,
     tasks::TaskSet,
 };
-use crate::block::{BlockFault, BlockRequest, DiskAccess, TRANSFER_BYTES_MAX};
+use crate::volume::block::{BlockFault, BlockRequest, DiskAccess, TRANSFER_BYTES_MAX};
 
 pub(super) const SESSIONS_MAX: usize = 20;
 /// Those that are not sessions are strangers, who have not logged in yet.

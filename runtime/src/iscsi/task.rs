@@ -15,7 +15,7 @@ use super::{
     sense::ScsiSense,
     target::IscsiConnectionId,
 };
-use crate::block::{
+use crate::volume::block::{
     BLOCK_BYTES, BlockBuffer, BlockFault, BlockOperation, BlockRequest, DiskExtent,
     TRANSFER_BYTES_MAX, ZERO_BYTES_MAX,
 };

@@ -13,7 +13,7 @@ use super::{
     target::IscsiConnectionId,
     task::{ScsiTask, TaskSlot, TaskStage},
 };
-use crate::block::{
+use crate::volume::block::{
     BlockBuffer, BlockFault, BlockOperation, BlockRequest, DISKS_MAX, DiskAccess, REQUESTS_MAX,
     TRANSFER_BYTES_MAX,
 };

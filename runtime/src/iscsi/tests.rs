@@ -19,7 +19,7 @@ use super::{
     sense::ScsiSense,
     *,
 };
-use crate::block::{BLOCK_BYTES, BlockFault, BlockOperation, BlockRequest, DiskAccess};
+use crate::volume::block::{BLOCK_BYTES, BlockFault, BlockOperation, BlockRequest, DiskAccess};
 
 const NAMES: &str = "InitiatorName=iqn.1991-05.com.microsoft:one TargetName=iqn.test:m";
 const BLOCK: &[u8] = &[7; BLOCK_BYTES];

@@ -10,11 +10,15 @@ use havre_core::ids::{LinkId, NodeId};
 
 use super::stream::ConnectionSecurity;
 use crate::{
-    cluster::ClusterMembership,
-    daemon::DaemonContext,
-    modules::InstalledModule,
-    net::{PeerAddresses, Peers},
-    transport::{tls::StreamSecurity, udp},
+    network::{
+        cluster::ClusterMembership,
+        transport::{tls::StreamSecurity, udp},
+    },
+    node::{
+        daemon::DaemonContext,
+        net::{PeerAddresses, Peers},
+    },
+    packages::InstalledModule,
 };
 
 #[derive(Debug, Clone)]

@@ -18,7 +18,7 @@ use super::{
     link::{PeerLink, port_in_words},
     stream::{ConnectionSecurity, OutgoingFrame, StreamConnection, connection_in_words},
 };
-use crate::transport::{
+use crate::network::transport::{
     self,
     visitors::{FailedConnections, UnverifiedConnection, must_go},
 };

@@ -6,7 +6,7 @@ use havre_core::{
 };
 use tokio::{sync::mpsc::UnboundedReceiver, task::AbortHandle};
 
-use crate::{agent::Inbox, modules::InstalledModule};
+use crate::{node::agent::Inbox, packages::InstalledModule};
 
 /// The data path of one module.
 #[expect(async_fn_in_trait, reason = "agents are single-threaded: futures need not be Send")]

@@ -28,7 +28,7 @@ use rustls::{
 };
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
-use crate::{net::PeerAddresses, transport::tls};
+use crate::{network::transport::tls, node::net::PeerAddresses};
 
 mod outgoing;
 #[cfg(test)]

@@ -11,7 +11,7 @@ use havre_core::{
     ids::{Incarnation, LinkId, OpId},
     status::{NodeStatus, Phase, State},
 };
-use havre_runtime::net::Datagram;
+use havre_runtime::node::net::Datagram;
 
 use crate::{
     chance::{Chance, DrawPurpose},

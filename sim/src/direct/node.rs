@@ -55,7 +55,7 @@ const fn module_of(effect: &Effect) -> Option<ModuleId> {
     }
 }
 
-/// Time between the echo requests of one ping. Source: runtime-linux/src/ping.rs.
+/// Time between the echo requests of one ping. Source: runtime-linux/src/network/ping.rs.
 const ECHO_PERIOD_US: usize = 250_000;
 
 impl DirectEngine<'_> {

@@ -22,7 +22,7 @@ use havre_core::{
     rng::Rng,
     time::Instant,
 };
-use havre_runtime::{
+use havre_runtime::node::{
     agent::{self, inbox},
     net::{DATAGRAM_BYTES_MAX, Datagram, Net, OwnAddresses},
     os::Os,

@@ -13,11 +13,15 @@ use havre_core::{
     time::Instant,
 };
 use havre_runtime::{
-    agent::{self, AgentConfig, Inbox, inbox},
-    net::Peers,
-    redacted::Redacted,
-    seal::{ClusterKey, KEY_BYTES, MemberIdentity, Sealer, witness_key},
-    witness,
+    network::{
+        redacted::Redacted,
+        seal::{ClusterKey, KEY_BYTES, MemberIdentity, Sealer, witness_key},
+    },
+    node::{
+        agent::{self, AgentConfig, Inbox, inbox},
+        net::Peers,
+        witness,
+    },
 };
 use tokio::sync::mpsc;
 

@@ -14,7 +14,7 @@ use std::{
 
 use ::turmoil::net::UdpSocket;
 use havre_core::ids::LinkId;
-use havre_runtime::net::{DATAGRAM_BYTES_MAX, Datagram, Net};
+use havre_runtime::node::net::{DATAGRAM_BYTES_MAX, Datagram, Net};
 use tokio::sync::mpsc;
 
 use super::{clone::is_clone, host_of, port_of};

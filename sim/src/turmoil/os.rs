@@ -13,7 +13,7 @@ use havre_core::{
     probe::{Finding, Probe},
     time::Instant,
 };
-use havre_runtime::{
+use havre_runtime::node::{
     os::Os,
     witness::{WitnessKey, WitnessOs},
 };

@@ -7,7 +7,7 @@ use std::{
 
 use ::turmoil::net::{TcpListener, TcpStream};
 use havre_core::{ids::NodeId, machine::Out, rng::Rng};
-use havre_runtime::agent::Inbox;
+use havre_runtime::node::agent::Inbox;
 use tokio::sync::mpsc;
 
 use super::stream::{Events, STREAM_PORT, StreamEnd, StreamEvent, TurmoilStream};

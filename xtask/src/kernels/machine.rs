@@ -153,7 +153,7 @@ fn build(root: &Path, tests: &[Test]) -> Result<Vec<(String, PathBuf)>> {
     names.sort_unstable();
     names.dedup();
     let mut command = crate::cargo_command(root);
-    command.args(["test", "--no-run", "--package", "havre-linux"]);
+    command.args(["test", "--no-run", "--package", "havre-linux", "--package", "havre-cli"]);
     for name in &names {
         match *name {
             LIBRARY => command.arg("--lib"),
@@ -168,9 +168,8 @@ fn build(root: &Path, tests: &[Test]) -> Result<Vec<(String, PathBuf)>> {
     let made = said.lines().filter_map(|line| line.trim().strip_prefix("Executable "));
     let made: Vec<&str> = made.collect();
     let find = |name: &&str| {
-        let source =
-            if **name == *LIBRARY { "src/lib.rs".into() } else { format!("tests/{name}.rs") };
-        let line = made.iter().find(|line| line.contains(&source));
+        let source = if *name == LIBRARY { "havre_linux" } else { name };
+        let line = made.iter().find(|line| line.contains(&format!("/deps/{source}-")));
         let path = line.and_then(|line| line.rsplit_once('(')?.1.strip_suffix(')'));
         let path =
             path.with_context(|| format!("cargo has not said where {source} is:\n{said}"))?;

@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, time::Duration};
 
-use havre_runtime::cluster::{ClusterMembership, authority::year_of};
+use havre_runtime::network::cluster::{ClusterMembership, authority::year_of};
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,

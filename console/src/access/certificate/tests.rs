@@ -1,7 +1,7 @@
 //! Which authority is in force, what it can vouch for, and when certificates are replaced.
 
 use anyhow::Result;
-use havre_runtime::cluster;
+use havre_runtime::network::cluster;
 use rustls::{
     RootCertStore, client::verify_server_cert_signed_by_trust_anchor, pki_types::UnixTime,
 };

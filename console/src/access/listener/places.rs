@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_runtime::transport::visitors::network;
+use havre_runtime::network::transport::visitors::network;
 
 use crate::access::held;
 

@@ -4,9 +4,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use axum::{http::header::CONTENT_DISPOSITION, response::IntoResponse, routing::get};
 use futures_util::future::join_all;
-use havre_runtime::events::{
-    shown,
-    time::{ms_of_stamp, stamp},
+use havre_runtime::{
+    events::time::{ms_of_stamp, stamp},
+    terminal,
 };
 use maud::{Markup, html};
 use tokio::time::timeout;
@@ -49,7 +49,7 @@ async fn of_node<'a>(console: &Console, node: &'a str, count: usize) -> Option<V
     let reply = timeout(ANSWER_TIMEOUT, console.client(node).commands(count)).await.ok()?.ok()?;
     let deeds = reply.entries.iter().map(|entry| {
         let ms = ms_of_stamp(&entry.time).unwrap_or(0).saturating_sub_signed(ahead_ms);
-        Deed { ms, node, text: shown::line(&entry.text).to_string() }
+        Deed { ms, node, text: terminal::line(&entry.text).to_string() }
     });
     Some(deeds.collect())
 }

@@ -1,6 +1,6 @@
 //! The words of the screen "People".
 
-use havre_runtime::host::ROOT;
+use havre_runtime::system::host::ROOT;
 
 crate::words::words! {
     who_may() "Who may do what" "Qui peut faire quoi" "Wer was darf" "Quién puede hacer qué";

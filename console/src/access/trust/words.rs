@@ -1,6 +1,6 @@
 //! The words of the page about certificates.
 
-use havre_runtime::host::ROOT_FIRST;
+use havre_runtime::system::host::ROOT_FIRST;
 
 crate::words::words! {
     title()

@@ -13,7 +13,7 @@ use axum::{
     routing::get,
 };
 use havre_core::verdict::Protection;
-use havre_runtime::admin::{ModuleVerdict, NodeDescription, NodeSnapshot, api::RefusedRequest};
+use havre_runtime::api::{ModuleVerdict, NodeDescription, NodeSnapshot, routes::RefusedRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use havre_core::status::{Phase, State};
-use havre_runtime::admin::{
+use havre_runtime::api::{
     ErrorReply, NodeDescription, NodeSnapshot,
     remote::{RemoteError, RemoteNodes},
 };

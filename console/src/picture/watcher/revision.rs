@@ -11,7 +11,7 @@ use havre_core::{
     status::NodeStatus,
     verdict::{NodeStatement, Verdict},
 };
-use havre_runtime::modules::InstalledModule;
+use havre_runtime::packages::InstalledModule;
 
 use crate::picture::{ClusterPicture, ModulePicture, NodeAnswer, NodePicture};
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use havre_core::config::module::ServiceMode;
-use havre_runtime::package::CONFIGURATION;
+use havre_runtime::packages::archive::CONFIGURATION;
 
 use super::{ADDRESS, DIRECTORY, KnownApplication, SERVICES, named_services, with_folders};
 use crate::setup::{

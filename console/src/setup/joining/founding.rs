@@ -6,8 +6,8 @@ use std::{net::IpAddr, path::Path};
 
 use futures_util::future::join_all;
 use havre_runtime::{
-    admin::NodeDescription,
-    cluster::{self, ClusterMembership, NewCluster, bundle::WITNESS_NAME},
+    api::NodeDescription,
+    network::cluster::{self, ClusterMembership, NewCluster, bundle::WITNESS_NAME},
 };
 use tracing::warn;
 
@@ -30,12 +30,12 @@ use crate::{
 const NAME_CHARS_MAX: usize = 40;
 
 #[derive(Clone)]
-pub(in crate::setup) struct InvitedMachine {
+pub struct InvitedMachine {
     address: String,
     code: SetupCode,
 }
 
-pub(in crate::setup) struct ClusterFounding<'a> {
+pub struct ClusterFounding<'a> {
     pub(in crate::setup) state_dir: &'a Path,
     /// Of the console, on every machine.
     pub(in crate::setup) port: u16,
@@ -47,7 +47,7 @@ pub(in crate::setup) struct ClusterFounding<'a> {
 }
 
 impl InvitedMachine {
-    pub(in crate::setup) fn typed(l: Language, address: &str, code: &str) -> SetupResult<Self> {
+    pub fn typed(l: Language, address: &str, code: &str) -> SetupResult<Self> {
         let address = host_in(address).ok_or_else(|| words::bad_address(l, address))?.to_owned();
         let code = SetupCode::typed(code).ok_or_else(|| words::wrong_code(l, &address))?;
         Ok(Self { address, code })
@@ -68,7 +68,7 @@ fn host_in(typed: &str) -> Option<&str> {
 
 impl ClusterFounding<'_> {
     /// Returns the `Set-Cookie` value of the admin's first session.
-    pub(in crate::setup) async fn run(&self) -> SetupResult<String> {
+    pub async fn run(&self) -> SetupResult<String> {
         let l = self.language;
         accounts::check(self.admin.0, self.admin.1).map_err(|error| error.sentence(l))?;
         let cookie = self.until_installed().await;

@@ -8,10 +8,10 @@ use anyhow::{Context, ensure};
 use axum::{Extension, Json, Router, extract::State, routing::post};
 use havre_core::ids::NodeId;
 use havre_runtime::{
-    admin::NodeDescription,
-    cluster::{self, Bundle, ClusterMembership},
-    store::write_private,
-    witness,
+    api::NodeDescription,
+    network::cluster::{self, Bundle, ClusterMembership},
+    node::witness,
+    system::store::write_private,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Redirect},
     routing::{get, post},
 };
-use havre_runtime::{admin::NodeDescription, host::either};
+use havre_runtime::{api::NodeDescription, system::host::either};
 use maud::{Markup, html};
 
 use super::{

@@ -19,13 +19,13 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub(in crate::setup) struct FolderFacts {
+pub struct FolderFacts {
     pub(in crate::setup) files: u64,
     pub(in crate::setup) bytes: u64,
     /// There are more than could be counted in time.
     pub(in crate::setup) more: bool,
     /// The file that changed last, after its time in milliseconds since 1970.
-    pub(in crate::setup) newest: Option<(u64, String)>,
+    pub newest: Option<(u64, String)>,
     /// A fresh installation may well have the newest file, but no old ones.
     pub(in crate::setup) oldest_ms: Option<u64>,
     pub(in crate::setup) databases: Option<usize>,
@@ -59,7 +59,7 @@ impl FolderFacts {
     }
 
     /// What tells data in use from a fresh installation, line by line.
-    pub(in crate::setup) fn summary(&self, l: Language) -> Vec<String> {
+    pub fn summary(&self, l: Language) -> Vec<String> {
         let age = |ms| l.span(Duration::from_millis(now_ms().saturating_sub(ms)));
         let mut lines = vec![self.amount(l)];
         lines.extend(self.databases.map(|count| words::own_databases(l, count)));

@@ -8,7 +8,7 @@ use havre_core::replication::record::FileId;
 use rustix::io::Errno;
 
 use super::{FileInode, InodeTree, ROOT, SharedDescriptor};
-use crate::volume::unnamed;
+use crate::storage::volume::unnamed;
 
 /// Forgotten nodes that are kept at most: about 500 bytes each.
 const IDLE_MAX: usize = 32_768;

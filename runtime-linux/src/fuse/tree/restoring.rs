@@ -12,7 +12,7 @@ use crate::{
         action::DirectoryEntry,
         arena::{NameRow, NodeRow},
     },
-    volume::unnamed,
+    storage::volume::unnamed,
 };
 
 impl InodeTree {

@@ -2,7 +2,6 @@
 
 use super::{ScsiTask, TaskStage};
 use crate::{
-    block::{BlockOperation, TRANSFER_BYTES_MAX},
     iscsi::{
         connection::{NumberedOutput, OUTPUT_BYTES},
         keys::SessionTerms,
@@ -10,6 +9,7 @@ use crate::{
         report::count,
         sense::{CHECK_CONDITION, SENSE_BYTES, ScsiSense},
     },
+    volume::block::{BlockOperation, TRANSFER_BYTES_MAX},
 };
 
 impl ScsiTask {

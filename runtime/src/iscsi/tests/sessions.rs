@@ -1,7 +1,7 @@
 //! Order, windows, aborts and time limits.
 
 use super::*;
-use crate::block::REQUESTS_MAX;
+use crate::volume::block::REQUESTS_MAX;
 
 fn manage(rig: &mut Rig, id: IscsiConnectionId, function: u8, lun: u32, tag: u32) -> u32 {
     let header = PduHeader::new(IMMEDIATE | opcode::MANAGEMENT, flag::FINAL | function);

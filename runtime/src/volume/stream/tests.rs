@@ -124,7 +124,7 @@ fn bytes_pass_under_tls() {
 
 #[test]
 fn a_clone_of_the_peer_is_refused_although_it_has_the_peers_certificate() {
-    let (peers, node) = (crate::net::Peers::new(), havre_core::ids::NodeId(0));
+    let (peers, node) = (crate::node::net::Peers::new(), havre_core::ids::NodeId(0));
     let mut security = Authority::new().security("node2", "node1");
     if let ConnectionSecurity::Tls { whereabouts, .. } = &mut security {
         *whereabouts = PeerAddresses::default().of_member(peers.clone(), node);

@@ -1,0 +1,201 @@
+//! `havre alarm`. Secrets come from files: every user of a machine can read a command line.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context, Result, ensure};
+use clap::{Args, Subcommand};
+use havre_console::{
+    alarms::{
+        channel::{AlarmChannel, AlarmTarget, NewAlarmChannel},
+        interface::{self, AlarmTestResult, AlarmsReply, ReceiverName},
+        mail::{MailSecurity, MailTarget},
+        message::utc,
+        page::outcome,
+        trap::{OID_DEFAULT, TrapTarget},
+        webhook::{WebhookFormat, WebhookTarget},
+    },
+    words::Language,
+};
+use havre_runtime::{api::client::AdminClient, terminal::print};
+
+const FILE_BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AlarmCommand {
+    /// Show the receivers and the last messages.
+    List {
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    #[command(flatten)]
+    Add(ReceiverCommand),
+    /// Send a test from every node; fails unless all could send.
+    Test {
+        /// The receiver.
+        name: String,
+    },
+    /// Remove a receiver.
+    Remove {
+        /// The receiver.
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ReceiverCommand {
+    /// Add a receiver of e-mail.
+    Mail {
+        #[command(flatten)]
+        common: ReceiverArguments,
+        /// The mail server.
+        #[arg(long, value_name = "HOST[:PORT]")]
+        server: String,
+        /// How the connection is encrypted.
+        #[arg(long, value_enum, default_value_t)]
+        security: MailSecurity,
+        /// The sender's address.
+        #[arg(long, value_name = "ADDRESS")]
+        from: String,
+        /// Who gets it; several are separated by commas.
+        #[arg(long, value_name = "ADDRESS", required = true, value_delimiter = ',')]
+        to: Vec<String>,
+        /// The account at the mail server.
+        #[arg(long, requires = "password_file")]
+        user: Option<String>,
+        /// A file with its password; `-` is the standard input.
+        #[arg(long, value_name = "FILE", requires = "user")]
+        password_file: Option<PathBuf>,
+        /// A certificate authority (PEM) to trust beside those of the system.
+        #[arg(long, value_name = "FILE")]
+        authority: Option<PathBuf>,
+    },
+    /// Add a receiver of JSON over HTTP or HTTPS.
+    Webhook {
+        #[command(flatten)]
+        common: ReceiverArguments,
+        /// A file with the address, which often holds a key; `-` is the standard input.
+        #[arg(long, value_name = "FILE")]
+        url_file: PathBuf,
+        /// The form of the JSON.
+        #[arg(long, value_enum, default_value_t)]
+        format: WebhookFormat,
+        /// A certificate authority (PEM) to trust beside those of the system.
+        #[arg(long, value_name = "FILE")]
+        authority: Option<PathBuf>,
+    },
+    /// Add a receiver of SNMPv2c traps.
+    Trap {
+        #[command(flatten)]
+        common: ReceiverArguments,
+        /// Where traps go; the usual port is 162.
+        #[arg(long, value_name = "HOST[:PORT]")]
+        server: String,
+        /// A file with the community, unless that is `public`; `-` is the standard input.
+        #[arg(long, value_name = "FILE")]
+        community_file: Option<PathBuf>,
+        /// The root of the trap's identifiers.
+        #[arg(long, default_value = OID_DEFAULT)]
+        oid: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReceiverArguments {
+    /// A name for the receiver.
+    name: String,
+    /// The language of its messages.
+    #[arg(long, value_enum, default_value_t)]
+    language: Language,
+    /// Replace the receiver of this name.
+    #[arg(long)]
+    replace: bool,
+}
+
+impl AlarmCommand {
+    pub(crate) async fn run(self, state_dir: &Path) -> Result<ExitCode> {
+        let client = AdminClient::of(state_dir);
+        match self {
+            Self::List { json } => {
+                let all: AlarmsReply = client.get(interface::ALARMS).await?;
+                print(&if json {
+                    serde_json::to_string_pretty(&all)? + "\n"
+                } else {
+                    listed(&all)
+                })?;
+            }
+            Self::Add(command) => {
+                let new = command.receiver()?;
+                client.post::<()>(interface::ADD, &new).await?;
+                print(&format!("Saved. Try it: havre alarm test {}\n", new.name))?;
+            }
+            Self::Remove { name } => {
+                client.post::<()>(interface::REMOVE, &ReceiverName { name }).await?;
+                print("Removed.\n")?;
+            }
+            Self::Test { name } => {
+                let all: Vec<AlarmTestResult> =
+                    client.post(interface::TEST, &ReceiverName { name }).await?;
+                print(&all.iter().map(|one| one.told(Language::En) + "\n").collect::<String>())?;
+                if all.iter().any(|one| one.failure.is_some()) {
+                    return Ok(ExitCode::FAILURE);
+                }
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl ReceiverCommand {
+    fn receiver(self) -> Result<NewAlarmChannel> {
+        let (ReceiverArguments { name, language, replace }, target) = match self {
+            Self::Mail { common, server, security, from, to, user, password_file, authority } => {
+                let (password, authority) = (text_of(password_file)?, text_of(authority)?);
+                let user = user.unwrap_or_default();
+                let mail = MailTarget { server, security, from, to, user, password, authority };
+                (common, AlarmTarget::Mail(mail))
+            }
+            Self::Webhook { common, url_file, format, authority } => {
+                let (url, authority) = (text_of(Some(url_file))?, text_of(authority)?);
+                (common, AlarmTarget::Webhook(WebhookTarget { url, format, authority }))
+            }
+            Self::Trap { common, server, community_file, oid } => {
+                let community = text_of(community_file)?;
+                (common, AlarmTarget::Trap(TrapTarget { receiver: server, community, oid }))
+            }
+        };
+        Ok(NewAlarmChannel { name, replace, channel: AlarmChannel { language, target } })
+    }
+}
+
+/// Without its last line end; empty without a file.
+fn text_of(file: Option<PathBuf>) -> Result<String> {
+    let Some(file) = file else { return Ok(String::new()) };
+    let limit = FILE_BYTES_MAX as u64 + 1;
+    let text = if file == Path::new("-") {
+        io::read_to_string(io::stdin().take(limit))
+    } else {
+        File::open(&file).and_then(|file| io::read_to_string(file.take(limit)))
+    };
+    let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+    ensure!(text.len() <= FILE_BYTES_MAX, "{} has over {FILE_BYTES_MAX} bytes", file.display());
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+fn listed(all: &AlarmsReply) -> String {
+    if all.receivers.is_empty() {
+        return "Nobody is told of a failure. Add a receiver: havre alarm --help\n".to_owned();
+    }
+    let receivers = all.receivers.iter();
+    let receivers =
+        receivers.map(|one| format!("{} ({}): {}\n", one.name, one.language.code(), one.target));
+    let deliveries = all.deliveries.iter().rev().map(|one| {
+        format!("| {} | {} | {}\n", utc(one.raised_ms), one.title, outcome(Language::En, one).1)
+    });
+    receivers.chain(deliveries).collect()
+}

@@ -1,0 +1,52 @@
+//! `havre cluster renew`: new certificates and keys, and the end of such a change.
+
+use std::{path::Path, time::SystemTime};
+
+use anyhow::Result;
+use havre_runtime::{
+    events::time::unix_ms,
+    network::cluster::{self, ClusterError, ClusterMembership},
+    node::witness::disk,
+    terminal::print,
+};
+
+use super::write_bundles;
+
+pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
+    let old = ClusterMembership::load(dir)?;
+    let now_ms = unix_ms(SystemTime::now());
+    let (made, what) = if keys {
+        (cluster::renew_keys(&old, now_ms)?, "new keys and certificates")
+    } else {
+        (cluster::renew(&old, now_ms)?, "new certificates")
+    };
+    let lines = write_bundles(&made.others, out)?;
+    made.own.install(dir, false)?;
+    let end = made.own.stream_security()?.own_end();
+    let last = if keys {
+        "then, on every member: havre cluster renew --finish; until then a lost machine is a \
+         member\n"
+    } else {
+        "then, on every member: havre cluster renew --finish\n"
+    };
+    print(&format!(
+        "{what} of cluster {:016x}, valid until {end}; this machine has its own\n{lines}\
+         \x20 then restart the daemons, the secondary's first: old and new are accepted meanwhile\n\
+         \x20 {last}bundles hold secrets: delete them once they are installed\n",
+        made.own.cluster().0
+    ))
+}
+
+pub(super) fn finish(dir: &Path) -> Result<()> {
+    let of_witness = disk::finish_change(dir)?;
+    let changed = match ClusterMembership::finish_change(dir) {
+        // This machine is a witness only, so it has no membership of its own.
+        Err(ClusterError::NotMember(_)) if !disk::clusters(dir)?.is_empty() => false,
+        changed => changed?,
+    };
+    print(if changed || of_witness > 0 {
+        "only the new keys and certificates are accepted here from now on\n"
+    } else {
+        "no change of keys or certificates is under way here\n"
+    })
+}

@@ -1,0 +1,59 @@
+//! The parts of the command line that are specific to Linux.
+
+use std::{ffi::OsString, path::Path, process::ExitCode};
+
+use anyhow::{Context, Result, bail};
+use havre_linux::{
+    daemon::platform,
+    process::{guard, probe},
+    storage::{holder, image},
+};
+use havre_runtime::{terminal, volume::block::ImageOpener};
+
+use crate::{Commands, KillArgs};
+
+/// Runs the command line of this process.
+pub fn main() -> ExitCode {
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    // The program starts itself with these hidden commands, as a helper process.
+    let own = match arguments.first().and_then(|word| word.to_str()) {
+        Some(guard::COMMAND) => guard::run(&arguments[1..]),
+        #[cfg(feature = "lab")]
+        Some(word) if let Some(run) = havre_lab::helpers::named(word) => run(&arguments[1..]),
+        _ => return crate::main(&LinuxCommands),
+    };
+    match own {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("havre: {}", terminal::told(&error));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The commands that differ between operating systems.
+struct LinuxCommands;
+
+impl Commands for LinuxCommands {
+    type Platform = platform::LinuxPlatform;
+
+    const IMAGES: ImageOpener = image::SYSTEM.open;
+
+    fn platform(&self) -> Result<platform::LinuxPlatform> {
+        platform::LinuxPlatform::new()
+    }
+
+    fn kill(&self, args: &KillArgs) -> Result<ExitCode> {
+        let found = probe::signal(&args.name, args.argregex.as_deref(), args.level);
+        for (pid, line) in found.map_err(anyhow::Error::msg)? {
+            println!("{pid} {}", terminal::line(&line));
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn holder(&self, args: &[OsString]) -> Result<ExitCode> {
+        let [socket] = args else { bail!("holder: started by the daemon only") };
+        holder::run(Path::new(socket)).with_context(|| Path::new(socket).display().to_string())?;
+        Ok(ExitCode::SUCCESS)
+    }
+}

@@ -1,0 +1,52 @@
+//! Makes the module of one application out of a generic module for Windows.
+
+use anyhow::{Result, ensure};
+use havre_runtime::{
+    packages::archive::{CONFIGURATION, Package, PackedFile},
+    system::host::quoted,
+};
+
+use super::{OwnApplication, configuration, files::userconfig};
+
+pub(super) fn adapted(mut package: Package, name: &str, own: &OwnApplication) -> Result<Package> {
+    ensure!(
+        own.start.is_none(),
+        "--start needs Linux: name a service with --service, or copy a module with --from mirror \
+         and write its start_prim.cmd and stop_prim.cmd"
+    );
+    ensure!(own.write.is_none(), "--write and --read are for `havre lab try`, which needs Linux");
+    ensure!(
+        own.has_address() || own.address.is_none(),
+        "a farm on Windows has no virtual address: leave out --address, and use a load balancer"
+    );
+    let mut texts = vec![
+        (CONFIGURATION, userconfig(&configuration(&package), own)?),
+        ("README.md", readme(name, own)),
+    ];
+    if let Some(command) = &own.check {
+        // cmd.exe reads a script in the code page that is set at that moment.
+        let page = if command.is_ascii() { "" } else { "chcp 65001 >nul\n" };
+        let text = format!("@echo off\n{page}{command}\nexit /b %errorlevel%\n");
+        texts.push(("bin/check_command.cmd", text.replace('\n', "\r\n")));
+    }
+    for (path, text) in texts {
+        package.files.insert(path.to_owned(), PackedFile { executable: false, bytes: text.into() });
+    }
+    Ok(package)
+}
+
+fn readme(name: &str, own: &OwnApplication) -> String {
+    let lacks_address = own.has_address() && own.address.is_none();
+    let values = if lacks_address { " --set VIRTUAL_IP=..." } else { "" };
+    let adopt = |dir: &String| format!("havre volume adopt {}\n", quoted(dir));
+    let adopt: String = own.directories.iter().map(adopt).collect();
+    let start = match own.farm {
+        true => format!("havre -H \"*\" start -m {name}"),
+        false => format!("{adopt}havre prim -m {name}\nhavre -H OTHER second -m {name}"),
+    };
+    format!(
+        "# {name}\n\nInstall the application on every node, stop it, and set the start of its \
+         services to Manual.\nThen, on a node whose data are right:\n\n```powershell\n\
+         havre module install {name}{values}\nhavre module config -m {name}\n{start}\n```\n"
+    )
+}

@@ -1,0 +1,221 @@
+//! Translates SafeKit's spellings of commands into ours, so that existing scripts go on working,
+//! and refuses the commands that are not offered, each with its reason.
+//!
+//! Source: SafeKit 8.2 User's Guide, chapter "Command line interface".
+
+use std::ffi::OsString;
+
+/// Options that stand before a command and take a value.
+const WITH_VALUE: [&str; 3] = ["-H", "--hosts", "--state-dir"];
+
+/// Options of `kill`, which SafeKit writes with one dash.
+const KILL: [&str; 3] = ["-name", "-argregex", "-level"];
+
+/// Words of SafeKit at the beginning of a command, and ours in their place.
+pub(super) const SPELLINGS: [(&[&str], &[&str]); 17] = [
+    (&["-p"], &["paths"]),
+    (&["-r"], &["run", "--"]),
+    (&["-E"], &["module", "export", "-m"]),
+    (&["primforce"], &["prim", "--force"]),
+    (&["logview"], &["log", "-f"]),
+    (&["confcheck"], &["config", "check"]),
+    (&["confinfo"], &["config", "check"]),
+    (&["config", "-m"], &["module", "config", "-m"]),
+    (&["config", "-E"], &["module", "export", "-m"]),
+    (&["deconfig"], &["module", "deconfig"]),
+    (&["prim", "fullsync"], &["prim", "--fullsync"]),
+    (&["second", "fullsync"], &["second", "--fullsync"]),
+    (&["module", "listid"], &["module", "list"]),
+    (&["cluster", "confcheck"], &["config", "check"]),
+    (&["cluster", "confinfo"], &["cluster", "state"]),
+    (&["dump"], &["snapshot"]),
+    (&["rfsverify"], &["verify"]),
+];
+
+const OWN_KEYS: &str = "the cluster's keys protect all traffic of every module; they come with \
+                        `havre cluster init` and are renewed by `havre cluster renew`";
+const NO_WEB_SERVER: &str = "there is no web server: commands between nodes use mutual TLS \
+                             (`havre daemon --admin-port`), load balancers `--health-port`";
+const NO_CHOICE_OF_SYNC: &str = "what may differ is noted on disk before it changes, so that every \
+                                 resynchronisation copies that and nothing else; `havre second \
+                                 --fullsync` compares everything";
+
+/// Words of SafeKit that are not offered, and why.
+pub(super) const NOT_OFFERED: [(&[&str], &str); 22] = [
+    (
+        &["-G"],
+        "a member trusts nobody who sends it another membership: `havre cluster init --replace` \
+         (or `cluster renew`) makes a bundle for each node, which `havre cluster join` installs",
+    ),
+    (&["swap", "nosync"], "it would promote a copy that lacks acknowledged writes: `havre swap`"),
+    (&["secondforce"], "no clock decides what is newer: `havre second`, or `second --fullsync`"),
+    (&["update"], "what may change under a running module does so by `havre module config`"),
+    (&["rfssync"], NO_CHOICE_OF_SYNC),
+    (&["rfsdiff"], NO_CHOICE_OF_SYNC),
+    (&["clean"], "logs and records are bounded by themselves"),
+    (&["webserver"], NO_WEB_SERVER),
+    (&["webservercfg"], NO_WEB_SERVER),
+    (&["boot", "webon"], NO_WEB_SERVER),
+    (&["boot", "weboff"], NO_WEB_SERVER),
+    (&["boot", "webstatus"], NO_WEB_SERVER),
+    (&["notification"], "events go to the journal of the system and as JSON lines to `havre log`"),
+    (&["safeagent"], "there is no SNMP agent; use `havre state --json`"),
+    (&["boot", "snmpon"], "there is no SNMP agent; use `havre state --json`"),
+    (&["boot", "snmpoff"], "there is no SNMP agent; use `havre state --json`"),
+    (&["module", "genkey"], OWN_KEYS),
+    (&["module", "delkey"], OWN_KEYS),
+    (&["cluster", "genkey"], OWN_KEYS),
+    (&["cluster", "delkey"], OWN_KEYS),
+    (
+        &["cluster", "config"],
+        "a membership holds secrets of each node: `havre cluster init --config FILE --node NODE` \
+         makes a bundle per node, which `havre cluster join` installs",
+    ),
+    (&["cluster", "deconfig"], "stop the daemon and remove its state directory"),
+];
+
+/// The command line in Havre's words; what is not SafeKit's stays as it is. The first word is the
+/// program's name.
+///
+/// # Errors
+/// It is a command of SafeKit that is not offered: why, and what to use instead.
+pub(super) fn translated(
+    words: impl IntoIterator<Item = OsString>,
+) -> Result<Vec<OsString>, String> {
+    let mut words: Vec<OsString> = words.into_iter().collect();
+    if let Some(last) = words.last_mut().filter(|last| cfg!(windows) && *last == "/?") {
+        *last = "--help".into();
+    }
+    let Some(at) = first_command(&words) else { return Ok(words) };
+    // One place of the guide writes `config -H NODES -E AM`.
+    let word = |words: &[OsString], at: usize, text: &str| words.get(at).is_some_and(|w| w == text);
+    if word(&words, at, "config") && word(&words, at + 1, "-H") {
+        words[at..].rotate_left(1);
+        let config = words.pop().expect("it was rotated to the end");
+        words.insert((at + 2).min(words.len()), config);
+        return translated(words);
+    }
+    if word(&words, at, "kill") {
+        for word in &mut words[at + 1..] {
+            let one_dash = |text: &&str| KILL.iter().any(|name| text.starts_with(name));
+            let theirs = word.to_str().filter(one_dash).map(|text| format!("-{text}"));
+            if let Some(ours) = theirs {
+                *word = ours.into();
+            }
+        }
+    }
+    let begins = |theirs: &[&str]| (0..theirs.len()).all(|n| word(&words, at + n, theirs[n]));
+    if let Some((theirs, why)) = NOT_OFFERED.iter().find(|(theirs, _)| begins(theirs)) {
+        return Err(format!("`safekit {}` is not offered: {why}", theirs.join(" ")));
+    }
+    if let Some((theirs, ours)) = SPELLINGS.iter().find(|(theirs, _)| begins(theirs)) {
+        words.splice(at..at + theirs.len(), ours.iter().map(OsString::from));
+    }
+    Ok(words)
+}
+
+/// Index of the command: the first word after the global options. Options of SafeKit that are
+/// commands, such as `-p`, count as commands.
+fn first_command(words: &[OsString]) -> Option<usize> {
+    let mut at = 1;
+    while let Some(word) = words.get(at) {
+        match word.to_str() {
+            Some(option) if WITH_VALUE.contains(&option) => at += 2,
+            Some(option) if option.starts_with("--") => at += 1,
+            _ => return Some(at),
+        }
+    }
+    None
+}
+
+/// Both tables, as a section of the reference.
+pub(super) fn section() -> String {
+    let mut text = "\n## SafeKit's words\n\nThe program may also be called `safekit`. Beside the \
+                    words that are the same, these are\nunderstood:\n\n\
+                    | SafeKit | Havre |\n|---|---|\n"
+        .to_owned();
+    for (theirs, ours) in SPELLINGS {
+        text += &format!("| `{}` | `{}` |\n", theirs.join(" "), ours.join(" "));
+    }
+    text += "\nThese are not offered:\n\n| SafeKit | why, and what to use instead |\n|---|---|\n";
+    for (theirs, why) in NOT_OFFERED {
+        text += &format!("| `{}` | {why} |\n", theirs.join(" "));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn in_ours(line: &str) -> Result<String, String> {
+        let words = translated(line.split(' ').map(OsString::from))?;
+        let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
+        Ok(words.join(" "))
+    }
+
+    #[test]
+    fn spellings_of_safekit_become_ours() {
+        for (theirs, ours) in [
+            ("safekit -p", "safekit paths"),
+            ("safekit -r tool -x a", "safekit run -- tool -x a"),
+            ("safekit -H * -E AM", "safekit -H * module export -m AM"),
+            ("safekit config -H n1,n2 -E AM", "safekit -H n1,n2 module export -m AM"),
+            ("safekit config -H * -m AM", "safekit -H * module config -m AM"),
+            ("safekit prim fullsync -m AM", "safekit prim --fullsync -m AM"),
+            ("safekit -H n2 second fullsync -m AM", "safekit -H n2 second --fullsync -m AM"),
+            ("safekit primforce -m AM", "safekit prim --force -m AM"),
+            ("safekit logview -m AM -A", "safekit log -f -m AM -A"),
+            ("safekit config -m AM", "safekit module config -m AM"),
+            ("safekit deconfig -m AM", "safekit module deconfig -m AM"),
+            ("safekit confinfo -m AM", "safekit config check -m AM"),
+            ("safekit cluster confcheck c.xml", "safekit config check c.xml"),
+            ("safekit module listid", "safekit module list"),
+            ("safekit shutdown", "safekit shutdown"),
+            (
+                "safekit kill -name=java -argregex=-name.x -level=9",
+                "safekit kill --name=java --argregex=-name.x --level=9",
+            ),
+        ] {
+            assert_eq!(in_ours(theirs).as_deref(), Ok(ours));
+        }
+    }
+
+    #[test]
+    fn everything_else_stays_as_it_is() {
+        for line in [
+            "havre",
+            "havre --state-dir /x state -m AM",
+            "havre prim -m fullsync",
+            "havre config check userconfig.xml",
+            "havre waitstate -m AM PRIM",
+            "havre boot on -m AM",
+            "havre get -r custom.x",
+            "havre --help",
+        ] {
+            assert_eq!(in_ours(line).as_deref(), Ok(line));
+        }
+    }
+
+    #[test]
+    fn what_is_not_offered_is_refused_with_the_reason() {
+        let refused = in_ours("safekit -H * -G").expect_err("not offered");
+        assert!(refused.starts_with("`safekit -G` is not offered") && refused.contains("cluster"));
+        for (theirs, why) in NOT_OFFERED {
+            let refused = in_ours(&format!("safekit {} -m AM", theirs.join(" ")));
+            assert!(refused.expect_err("not offered").ends_with(why));
+        }
+    }
+
+    #[test]
+    fn every_spelling_leads_to_a_command_that_exists() {
+        use clap::CommandFactory;
+        for (theirs, ours) in SPELLINGS {
+            let mut command = crate::CommandLine::command();
+            for word in ours.iter().take_while(|word| !word.starts_with('-')) {
+                let next = command.find_subcommand(word).cloned();
+                command = next.unwrap_or_else(|| panic!("{theirs:?} becomes {ours:?}"));
+            }
+        }
+    }
+}

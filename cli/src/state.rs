@@ -1,0 +1,335 @@
+//! `havre state`: the state of a node as text, as JSON, or as an exit code.
+
+use std::{io::IsTerminal, process::ExitCode, time::Duration};
+
+use anyhow::Result;
+use clap::Args;
+use havre_core::{
+    status::{ModuleStatus, Phase, ResyncProgress, State, StateReason, WaitReason},
+    time::Instant,
+};
+use havre_runtime::{
+    api::{ModuleVerdict, NodeSnapshot, client::ClientError},
+    node::witness::disk,
+    terminal::{self, bytes, print, print_verbatim},
+};
+
+use super::{DaemonTarget, ModuleArg, STATE_UNKNOWN, complain, meant, with_client};
+
+mod checks;
+mod farm;
+mod verdict;
+mod witness;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  havre state                       every module of this node
+  havre state -m mymodule -v        with generation, networks, resources, failover rule and
+                                    loop counter; of a farm, with the owner of each bucket
+                                    and the packets that its filter judged
+  havre state -m mymodule -lq       for scripts: exit code 0 STOP, 1 WAIT, 2 ALONE or UP, 3 PRIM,
+                                    4 SECOND, 255 unknown
+  havre state --json                for programs";
+
+/// Whoever asks for the state may be in a hurry: a daemon that hangs is told soon.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+pub(super) struct StateArgs {
+    #[command(flatten)]
+    module: ModuleArg,
+    /// Show details.
+    #[arg(short = 'v', long)]
+    verbose: bool,
+    /// Print one word per module.
+    #[arg(short = 'l', long)]
+    level: bool,
+    /// Say the state of one module with the exit code; print nothing more than -l does.
+    #[arg(short = 'q', long)]
+    quiet: bool,
+    /// The whole picture as JSON.
+    #[arg(long, conflicts_with_all = ["verbose", "level", "quiet"])]
+    json: bool,
+}
+
+pub(super) fn run(target: &DaemonTarget, args: &StateArgs) -> Result<ExitCode> {
+    let shown = with_client(target, async |client| {
+        if let Some(clusters) = disk::clusters_of_mere_witness(&target.state_dir) {
+            return witness::show(&target.state_dir, &clusters, args).map(|()| ExitCode::SUCCESS);
+        }
+        let answer = tokio::time::timeout(ANSWER_LIMIT, client.status()).await;
+        let snapshot = answer.unwrap_or(Err(ClientError::Silent))?;
+        let name = match (&args.module.module, args.quiet) {
+            (None, true) => Some(meant(&client, &args.module).await?),
+            (name, _) => name.clone(),
+        };
+        let brief = args.level || args.quiet;
+        let verdicts = if brief { Vec::new() } else { verdict::ask(&client).await };
+        show(snapshot, verdicts, name.as_deref(), args)
+    });
+    match shown {
+        Err(error) if args.quiet => {
+            complain(&terminal::told(&error));
+            Ok(ExitCode::from(STATE_UNKNOWN))
+        }
+        other => other,
+    }
+}
+
+fn show(
+    mut snapshot: NodeSnapshot,
+    mut verdicts: Vec<ModuleVerdict>,
+    name: Option<&str>,
+    args: &StateArgs,
+) -> Result<ExitCode> {
+    if let Some(name) = name {
+        let known: Vec<String> = snapshot.node.modules.iter().map(|m| m.name.clone()).collect();
+        snapshot.node.modules.retain(|module| module.name == name);
+        if snapshot.node.modules.is_empty() {
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            anyhow::bail!("module \"{name}\" is not configured here (configured: {known})");
+        }
+    }
+    verdicts.retain(|verdict| snapshot.node.modules.iter().any(|m| m.name == verdict.name));
+    if args.json {
+        print(&(verdict::json(&snapshot, &verdicts)? + "\n"))?;
+    } else if args.level {
+        let words: String =
+            snapshot.node.modules.iter().map(|m| format!("{} {}\n", m.state, m.phase)).collect();
+        print(&words)?;
+    } else if !args.quiet {
+        let colours = std::io::stdout().is_terminal();
+        print_verbatim(&text_of(&snapshot, &verdicts, args.verbose, colours))?;
+    }
+    match (&snapshot.node.modules[..], args.quiet) {
+        ([only], true) => Ok(ExitCode::from(only.state.exit_code())),
+        _ => Ok(ExitCode::SUCCESS),
+    }
+}
+
+/// The state as text. Names and messages in it may come from elsewhere and must not steer the
+/// terminal: control characters are replaced as each line is added, and colours come after that.
+pub(super) fn text_of(
+    snapshot: &NodeSnapshot,
+    verdicts: &[ModuleVerdict],
+    verbose: bool,
+    colours: bool,
+) -> String {
+    let node = &snapshot.node;
+    let mut text = format!("node {}", node.name);
+    match node.witness {
+        Some(true) => text.push_str(", the witness answers"),
+        Some(false) => text.push_str(", the witness does not answer"),
+        None => {}
+    }
+    text.push('\n');
+    for problem in &node.problems {
+        line(&mut text, format_args!("  problem        {problem}"));
+    }
+    if node.modules.is_empty() {
+        text.push_str("no module is configured; use `havre module install` and `module config`\n");
+    }
+    for module in &node.modules {
+        let waits = snapshot.waits.get(&module.name);
+        describe(&mut text, module, snapshot.now, waits.map(String::as_str), colours);
+        if let Some(verdict) = verdicts.iter().find(|verdict| verdict.name == module.name) {
+            verdict::describe(&mut text, verdict, verbose);
+        }
+        if verbose {
+            details(&mut text, module, snapshot);
+        }
+    }
+    text
+}
+
+fn describe(
+    text: &mut String,
+    module: &ModuleStatus,
+    now: Instant,
+    waits: Option<&str>,
+    colours: bool,
+) {
+    let state = paint(&format!("{} {}", module.state, module.phase), module.phase, colours);
+    let is_behind = matches!(module.wait, Some(WaitReason::NotInSync | WaitReason::Diverged));
+    let data = match (&module.farm, module.up_to_date && !is_behind) {
+        (Some(_), _) => "",
+        (None, true) => ", data up to date",
+        (None, false) => ", data not up to date",
+    };
+    text.push_str(&format!("{:<16} {state}{data}\n", terminal::line(&module.name)));
+    for peer in &module.peers {
+        let theirs = match (peer.alive, peer.state) {
+            (true, Some((state, phase))) => format!("{state} {phase}"),
+            (true, None) => "alive, state unknown".to_owned(),
+            (false, _) => "not heard".to_owned(),
+        };
+        line(text, format_args!("  peer           {} {theirs}", peer.name));
+    }
+    if let Some(farm) = &module.farm {
+        farm::describe(text, farm);
+    }
+    if let Some(progress) = &module.resync {
+        line(text, format_args!("  resync         {}", resync(progress)));
+    }
+    for kept in &module.kept_aside {
+        let (files, place) = (super::quarantine::files(kept.entries), &kept.place);
+        line(text, format_args!("  quarantine     {files} in {place}, not acknowledged"));
+    }
+    if let Some(problem) = &module.problem {
+        line(text, format_args!("  problem        {problem}"));
+    }
+    checks::switched_off(text, &module.checks.switches);
+    checks::unused(text, module);
+    if let Some(waits) = waits {
+        line(text, format_args!("  waits          {waits}"));
+    }
+    let since = span(now.since(module.since));
+    line(text, format_args!("  since          {since}: {}", module.reason));
+    if module.state == State::Stop {
+        line(text, format_args!("  next           {}", next_step(module)));
+    }
+}
+
+/// What brings a stopped module back.
+fn next_step(module: &ModuleStatus) -> String {
+    let name = &module.name;
+    if module.farm.is_none() && module.lineage.current.is_none() {
+        return format!(
+            "`havre prim -m {name}` on the node whose files are right, then `havre start -m \
+             {name}` on the other, whose differing files are quarantined"
+        );
+    }
+    match module.reason {
+        StateReason::Stopped
+        | StateReason::StoppedByForce
+        | StateReason::DaemonStarted
+        | StateReason::NotStarted => format!("`havre start -m {name}`"),
+        _ => format!("see `havre log -m {name}`, repair it, then `havre start -m {name}`"),
+    }
+}
+
+fn details(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot) {
+    let now = snapshot.now;
+    let yes = |flag| if flag { "yes" } else { "no" };
+    line(text, format_args!("  application    {}", yes(module.application)));
+    line(text, format_args!("  virtual IP     {}", yes(module.address_held)));
+    if let Some(farm) = &module.farm {
+        farm::details(text, farm);
+        let filters = snapshot.filters.get(&module.name);
+        filters.into_iter().flatten().for_each(|filter| farm::filter(text, filter));
+    } else {
+        let generation = module.lineage.current.map_or("none".to_owned(), |g| g.to_string());
+        let copy = format!("{:?}", module.lineage.copy).to_lowercase();
+        line(text, format_args!("  generation     {generation} ({copy})"));
+    }
+    for generation in module.peers.iter().filter_map(|peer| peer.generation) {
+        line(text, format_args!("  peer's         {generation}"));
+    }
+    if let Some(epoch) = module.epoch {
+        let rest = module.right_until.map(|end| end.since(now).as_millis());
+        let rest = rest.map_or("no end".to_owned(), |rest| format!("{rest} ms left"));
+        line(text, format_args!("  right to run   {epoch}, {rest}"));
+    }
+    for (_, name, up) in module.peers.iter().flat_map(|peer| &peer.links) {
+        let state = if *up { "heartbeats arrive" } else { "no heartbeats" };
+        line(text, format_args!("  network        {name}: {state}"));
+    }
+    checks::details(text, &module.checks, now);
+    line(text, format_args!("  signature      {:016x}", module.signature));
+    line(text, format_args!("  number         {}", module.module.0));
+}
+
+fn line(text: &mut String, words: std::fmt::Arguments<'_>) {
+    text.push_str(&terminal::line(&words.to_string()));
+    text.push('\n');
+}
+
+fn paint(words: &str, phase: Phase, colours: bool) -> String {
+    let code = match phase {
+        Phase::NotReady => "31",
+        Phase::Transient => "33",
+        Phase::Ready => "32",
+    };
+    if colours { format!("\x1b[{code}m{words}\x1b[0m") } else { words.to_owned() }
+}
+
+/// `1.2 GiB of 3.4 GiB, 120.0 MiB/s, 18 s left`
+fn resync(progress: &ResyncProgress) -> String {
+    let ResyncProgress { bytes_total, bytes_done, elapsed, .. } = *progress;
+    let mut text = format!("{} of {}", bytes(bytes_done), bytes(bytes_total));
+    let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+    if millis == 0 || bytes_done == 0 {
+        return text;
+    }
+    let rate = u64::try_from(u128::from(bytes_done) * 1_000 / u128::from(millis)).unwrap_or(0);
+    text += &format!(", {}/s", bytes(rate));
+    if let Some(seconds) = bytes_total.saturating_sub(bytes_done).checked_div(rate) {
+        text += &format!(", {} left", span(Duration::from_secs(seconds)));
+    }
+    text
+}
+
+/// `5 s`, `3 h`
+pub(super) fn span(span: Duration) -> String {
+    let seconds = span.as_secs();
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_core::status::KeptAside;
+    use havre_runtime::api::samples::node_status;
+
+    use super::*;
+
+    #[test]
+    fn a_healthy_pair_is_shown_in_a_few_lines() {
+        let snapshot = NodeSnapshot::of(Instant::from_millis(70_000), node_status(&["db"]));
+        let expected = "node node1, the witness answers\n\
+            db               PRIM Ready, data up to date\n  \
+              peer           node2 SECOND Ready\n  \
+              since          60 s: the secondary is synchronised\n";
+        assert_eq!(text_of(&snapshot, &[], false, false), expected);
+    }
+
+    #[test]
+    fn a_waiting_module_says_what_to_do_and_a_resync_how_long_it_takes() {
+        let mut node = node_status(&["db"]);
+        let module = &mut node.modules[0];
+        (module.state, module.phase) = (State::Wait, Phase::NotReady);
+        module.wait = Some(WaitReason::NeverStarted);
+        module.up_to_date = false;
+        module.kept_aside =
+            vec![KeptAside { place: "/data/.havre/diverged/g1".into(), entries: 7 }];
+        module.peers[0].alive = false;
+        module.resync = Some(ResyncProgress {
+            bytes_total: 3 << 30,
+            bytes_done: 1 << 30,
+            bytes_copied: 5,
+            elapsed: Duration::from_secs(8),
+        });
+        let text = text_of(&NodeSnapshot::of(Instant::from_millis(70_000), node), &[], true, true);
+        for part in [
+            "\x1b[31mWAIT NotReady\x1b[0m, data not up to date",
+            "node2 not heard",
+            "1.0 GiB of 3.0 GiB, 128.0 MiB/s, 16 s left",
+            "run `prim` on the node whose data are right",
+            "default: heartbeats arrive",
+            "7 files in /data/.havre/diverged/g1, not acknowledged",
+        ] {
+            assert!(text.contains(part), "{part:?} is missing in:\n{text}");
+        }
+    }
+
+    #[test]
+    fn spans_have_readable_units() {
+        assert_eq!(span(Duration::from_secs(119)), "119 s");
+        assert_eq!(span(Duration::from_secs(3_600)), "60 min");
+        assert_eq!(span(Duration::from_secs(200_000)), "2 days");
+    }
+}

@@ -1,0 +1,200 @@
+//! Gives one order to several nodes, or to every module of a node, in their [`sequence`].
+
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use havre_core::{
+    effect::ModuleOrder,
+    status::{ModuleStatus, Phase, State, StateReason},
+};
+use havre_runtime::{
+    api::{
+        client::{AdminClient, ClientError},
+        order::word_of,
+        sequence::{self, back, one_by_one},
+    },
+    terminal::{self, print},
+};
+
+use super::{
+    DaemonTarget, FAILURE, complain, meant,
+    order::{OrderArgs, under_way},
+    wait::POLL,
+    with_client,
+};
+
+/// A module on a node.
+#[derive(Debug, Clone)]
+pub(super) struct ModuleOnNode {
+    pub(super) target: DaemonTarget,
+    pub(super) module: ModuleStatus,
+}
+
+/// Whether a stop is under way: a start that is given now is carried out after it.
+fn is_stopping(module: &ModuleStatus) -> bool {
+    (module.state, module.phase) == (State::Wait, Phase::Transient)
+        && module.reason == StateReason::Stop
+}
+
+/// Whether `--all` includes this module.
+fn concerns(order: ModuleOrder, module: &ModuleStatus) -> bool {
+    match order {
+        ModuleOrder::Start => module.state == State::Stop || is_stopping(module),
+        ModuleOrder::Swap => matches!(module.state, State::Prim | State::Alone),
+        _ => module.state != State::Stop,
+    }
+}
+
+/// Puts the places into the sequence in which they get the order.
+pub(super) fn sorted(order: ModuleOrder, places: Vec<ModuleOnNode>) -> Vec<ModuleOnNode> {
+    sequence::sorted(order, places, |place| &place.module)
+}
+
+/// The modules of one node that the command is about.
+fn places_on(
+    target: &DaemonTarget,
+    args: &OrderArgs,
+    order: ModuleOrder,
+) -> Result<Vec<ModuleOnNode>> {
+    with_client(target, async |client| {
+        let name = match args.is_for_all()? {
+            true => None,
+            false => Some(meant(&client, &args.module).await?),
+        };
+        let modules = client.status().await?.node.modules;
+        let known = modules.iter().map(|module| module.name.clone()).collect::<Vec<_>>().join(", ");
+        let is_meant = |module: &ModuleStatus| match &name {
+            Some(name) => module.name == *name,
+            None => concerns(order, module),
+        };
+        let places: Vec<ModuleOnNode> = modules
+            .into_iter()
+            .filter(is_meant)
+            .map(|module| ModuleOnNode { target: target.clone(), module })
+            .collect();
+        if let (Some(name), true) = (&name, places.is_empty()) {
+            bail!("module \"{name}\" is not configured here (configured: {known})");
+        }
+        Ok(places)
+    })
+}
+
+/// Gives an order to these nodes, or to this one if `nodes` is empty, and prints the results.
+pub(super) fn give(
+    here: &DaemonTarget,
+    nodes: &[String],
+    args: &OrderArgs,
+    order: ModuleOrder,
+) -> Result<ExitCode> {
+    let targets = here.on_each(nodes);
+    if order == ModuleOrder::Swap && targets.len() > 1 && args.is_for_all()? {
+        bail!("swap --all empties one node: name that one with -H");
+    }
+    let (mut places, mut worst) = (Vec::new(), ExitCode::SUCCESS);
+    let mut failed = |target: &DaemonTarget, error: &anyhow::Error| {
+        let node = target.node.as_ref().map_or(String::new(), |node| format!("{node}: "));
+        complain(&format!("{node}{}", terminal::told(error)));
+        worst = ExitCode::from(FAILURE);
+    };
+    for target in &targets {
+        match places_on(target, args, order) {
+            Ok(found) => places.extend(found),
+            Err(error) => failed(target, &error),
+        }
+    }
+    let places = sorted(order, places);
+    if places.is_empty() && args.is_for_all()? {
+        let order = word_of(order);
+        print(&format!("no module is in a state for `{order}`: see `havre state`\n"))?;
+    }
+    for (at, place) in places.iter().enumerate() {
+        let name = &place.module.name;
+        if let (Some(node), true) = (&place.target.node, targets.len() > 1) {
+            print(&format!("-- {node}\n"))?;
+        }
+        let given = with_client(&place.target, async |client| {
+            // A mirror keeps a start for after its stop; a farm would refuse it.
+            if order == ModuleOrder::Start && place.module.farm.is_some() {
+                while args.is_for_all()? && is_stopping(&client.module_status(name).await?) {
+                    tokio::time::sleep(POLL).await;
+                }
+            }
+            client.give(name, order, args.identity.as_deref()).await?;
+            under_way(order, name)
+        });
+        let more = places.get(at + 1).is_some_and(|next| next.module.name == *name);
+        match given {
+            Err(error) => failed(&place.target, &error),
+            Ok(()) if more && one_by_one(order, &place.module) => {
+                with_client(&place.target, async |client| back(&client, &place.module).await)
+                    .with_context(|| format!("the other nodes of {name} were left as they are"))?;
+            }
+            Ok(()) => {}
+        }
+    }
+    Ok(worst)
+}
+
+/// Stops a module for as long as the daemon is down.
+pub(super) async fn shut_down(client: &AdminClient, module: &str) -> Result<(), ClientError> {
+    match client.give(module, ModuleOrder::Shutdown, None).await {
+        // A daemon of an earlier release knows no such order.
+        Err(ClientError::Refused(text)) if text.contains("is not an order") => {
+            client.give(module, ModuleOrder::Stop, None).await
+        }
+        given => given,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_runtime::api::samples;
+
+    use super::*;
+
+    fn places(states: &[(&str, &str, State)]) -> Vec<ModuleOnNode> {
+        let place = |(node, name, state): &(&str, &str, State)| {
+            let target =
+                DaemonTarget { state_dir: "/state".into(), node: Some((*node).to_owned()) };
+            ModuleOnNode {
+                target,
+                module: ModuleStatus { state: *state, ..samples::module_status(name) },
+            }
+        };
+        states.iter().map(place).collect()
+    }
+
+    fn told(order: ModuleOrder, states: &[(&str, &str, State)]) -> Vec<String> {
+        let sorted = sorted(order, places(states));
+        let words = |place: ModuleOnNode| {
+            format!("{}@{}", place.module.name, place.target.node.expect("each has one"))
+        };
+        sorted.into_iter().map(words).collect()
+    }
+
+    #[test]
+    fn the_primary_of_each_module_is_stopped_first_and_started_anew_last() {
+        let pairs = [
+            ("n1", "db", State::Second),
+            ("n1", "web", State::Prim),
+            ("n2", "db", State::Alone),
+            ("n2", "web", State::Second),
+        ];
+        for order in [ModuleOrder::Stop, ModuleOrder::Shutdown, ModuleOrder::ForceStop] {
+            assert_eq!(told(order, &pairs), ["db@n2", "db@n1", "web@n1", "web@n2"], "{order:?}");
+        }
+        assert_eq!(told(ModuleOrder::StopStart, &pairs), ["db@n1", "db@n2", "web@n2", "web@n1"]);
+        assert_eq!(told(ModuleOrder::Swap, &pairs), ["db@n2", "web@n1"], "once each");
+    }
+
+    #[test]
+    fn an_order_for_every_module_means_those_that_it_can_change() {
+        let module = |state| ModuleStatus { state, ..samples::module_status("db") };
+        let meant = |order, state| concerns(order, &module(state));
+        assert!(
+            meant(ModuleOrder::Start, State::Stop) && !meant(ModuleOrder::Start, State::Second)
+        );
+        assert!(meant(ModuleOrder::Swap, State::Prim) && !meant(ModuleOrder::Swap, State::Second));
+        assert!(meant(ModuleOrder::Stop, State::Wait) && !meant(ModuleOrder::Stop, State::Stop));
+    }
+}

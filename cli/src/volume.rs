@@ -1,0 +1,233 @@
+//! `havre volume`: makes, enlarges and shows the virtual disks of this node. Needs no daemon.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use clap::{Args, Subcommand};
+use havre_core::config::module::ReplicatedKind;
+use havre_runtime::{
+    network::cluster::ClusterMembership,
+    packages::{ConfiguredDisk, InstalledModule, ModuleFolders},
+    system::store::StateLock,
+    terminal::{bytes, print},
+    volume::block::{
+        BlockSettings, DISK_BYTES_MAX, DiskAccess, DiskImage, HEADER_BYTES, ImageOpener,
+        image_paths,
+    },
+};
+
+use super::{Commands, ModuleArg};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum VolumeCommand {
+    /// Move the files of a replicated directory onto a new virtual disk (Windows).
+    #[command(
+        after_help = "Once, on the node whose data are right, with the application stopped.\n\
+        Example: havre volume adopt D:\\data --size 200G"
+    )]
+    Adopt {
+        #[command(flatten)]
+        disk: DiskArgs,
+        /// Of the disk, as 512M, 200G or 2T. Default: that of the drive which holds the directory.
+        #[arg(long, value_parser = size)]
+        size: Option<u64>,
+    },
+    /// Make an empty disk for a module with `<rfs type="block">`.
+    #[command(after_help = "Once, on the first primary; the other node gets a copy.\n\
+        Example: havre volume create -m guest --size 40G")]
+    Create(SizedDiskArgs),
+    /// Make a disk larger, while its module is stopped.
+    #[command(after_help = "On both nodes, so that either can be the primary.\n\
+        Example: havre volume grow -m guest --size 80G")]
+    Grow(SizedDiskArgs),
+    /// List the virtual disks of this node.
+    #[command(after_help = "Example: havre volume list")]
+    List(DiskArgs),
+    /// Print where an initiator finds a disk, with the secret. It changes with each takeover.
+    #[command(after_help = "Example: qemu-img info \"$(havre volume url -m guest)\"")]
+    Url(DiskArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DiskArgs {
+    /// The `dir` of a `<replicated>`. May be left out where there is only one.
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    module: ModuleArg,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SizedDiskArgs {
+    #[command(flatten)]
+    disk: DiskArgs,
+    /// Of the disk, as 512M, 200G or 2T. Its image takes room only for what is written.
+    #[arg(long, value_parser = size)]
+    size: u64,
+}
+
+pub(super) fn run<C: Commands>(
+    commands: &C,
+    state_dir: &Path,
+    command: &VolumeCommand,
+) -> Result<ExitCode> {
+    match command {
+        VolumeCommand::Adopt { disk, size } => {
+            let disk = disk.one(state_dir)?;
+            ensure!(
+                disk.kind != ReplicatedKind::Block,
+                "a whole disk has no files to adopt: use `create`"
+            );
+            make_way(&disk, C::IMAGES)?;
+            commands.adopt(state_dir, &disk, *size)?;
+        }
+        VolumeCommand::Create(args) => create(&args.disk.one(state_dir)?, C::IMAGES, args.size)?,
+        VolumeCommand::Grow(args) => grow(&args.disk.one(state_dir)?, C::IMAGES, args.size)?,
+        VolumeCommand::List(args) => {
+            args.all(state_dir)?.iter().try_for_each(|disk| show(disk, state_dir))?;
+        }
+        VolumeCommand::Url(args) => {
+            let disk = args.one(state_dir)?;
+            let access = access(&disk, state_dir)?;
+            let access = access.context("only the primary serves the disk: see `havre state`")?;
+            print(&format!("{}\n", access.url(disk.number)))?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl DiskArgs {
+    fn all(&self, state_dir: &Path) -> Result<Vec<ConfiguredDisk>> {
+        let membership = ClusterMembership::load(state_dir)?;
+        let mut disks = Vec::new();
+        for module in ModuleFolders::of(state_dir).active(membership.config())?.into_values() {
+            let Some(rfs) = &module.config.rfs else { continue };
+            let images = image_paths(&module.config).into_iter().zip(0..=u8::MAX);
+            for (replicated, (image, number)) in rfs.directories.iter().zip(images) {
+                let (module, dir) = (module.clone(), replicated.dir.clone());
+                disks.push(ConfiguredDisk { module, kind: rfs.disk.kind, number, dir, image });
+            }
+        }
+        let element = if cfg!(windows) { "<replicated>" } else { "<rfs type=\"block\">" };
+        ensure!(
+            !disks.is_empty(),
+            "no module with {element} is configured here: see `havre module config`"
+        );
+        let known = listed(&disks);
+        disks.retain(|disk| {
+            self.module.module.as_ref().is_none_or(|name| *name == disk.module.name)
+                && self.dir.as_ref().is_none_or(|dir| plain(dir) == plain(&disk.dir))
+        });
+        ensure!(!disks.is_empty(), "no such disk; there is: {known}");
+        Ok(disks)
+    }
+
+    fn one(&self, state_dir: &Path) -> Result<ConfiguredDisk> {
+        match <[_; 1]>::try_from(self.all(state_dir)?) {
+            Ok([only]) => Ok(only),
+            Err(several) => bail!("name the directory of one disk: {}", listed(&several)),
+        }
+    }
+}
+
+fn listed(disks: &[ConfiguredDisk]) -> String {
+    let one = |disk: &ConfiguredDisk| format!("{} ({})", disk.dir.display(), disk.module.name);
+    disks.iter().map(one).collect::<Vec<_>>().join(", ")
+}
+
+/// The same for all spellings of a path.
+fn plain(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_default();
+    if cfg!(windows) { path.to_string_lossy().to_lowercase().into() } else { path }
+}
+
+/// `None`: there is no disk yet.
+fn open_image(disk: &ConfiguredDisk, open: ImageOpener) -> Result<Option<DiskImage>> {
+    let (place, name) = (disk.image.display(), &disk.module.name);
+    match DiskImage::open(open, &disk.image) {
+        Ok(image) => Ok(Some(image).filter(|image| image.size() > 0)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+            bail!("{place} is in use; first: havre -H \"*\" stop -m {name}")
+        }
+        Err(error) => bail!("{place}: {error}"),
+    }
+}
+
+/// Removes the empty image of a secondary that never met its primary, and refuses any other.
+fn make_way(disk: &ConfiguredDisk, open: ImageOpener) -> Result<()> {
+    let place = disk.image.display();
+    if let Some(image) = open_image(disk, open)? {
+        bail!("{place} holds a disk of {} already: move it away first", bytes(image.size()));
+    }
+    if disk.image.exists() {
+        fs::remove_file(&disk.image).with_context(|| place.to_string())?;
+    }
+    Ok(())
+}
+
+fn create(disk: &ConfiguredDisk, open: ImageOpener, size: u64) -> Result<()> {
+    let (place, name) = (disk.image.display(), &disk.module.name);
+    ensure!(disk.kind == ReplicatedKind::Block, "a directory needs a formatted disk: use `adopt`");
+    make_way(disk, open)?;
+    DiskImage::create(open, &disk.image, size).with_context(|| place.to_string())?;
+    print(&format!("{place}: an empty disk of {}. Next: havre prim -m {name}\n", bytes(size)))
+}
+
+fn grow(disk: &ConfiguredDisk, open: ImageOpener, size: u64) -> Result<()> {
+    let place = disk.image.display();
+    let image =
+        open_image(disk, open)?.ok_or_else(|| anyhow!("there is no disk in {place} yet"))?;
+    ensure!(size >= image.size(), "{place} has {}, and is never cut", bytes(image.size()));
+    image.enlarge(size).with_context(|| place.to_string())?;
+    print(&format!("{place}: now {}. Do the same on the other node.\n", bytes(size)))
+}
+
+fn access(disk: &ConfiguredDisk, state_dir: &Path) -> Result<Option<DiskAccess>> {
+    let access = DiskAccess::read(&BlockSettings::notes_of(state_dir, &disk.module.name))?;
+    Ok(access.filter(|_| StateLock::is_taken(state_dir)))
+}
+
+fn show(disk: &ConfiguredDisk, state_dir: &Path) -> Result<()> {
+    let size = match fs::metadata(&disk.image) {
+        Ok(file) if file.len() > HEADER_BYTES => bytes(file.len() - HEADER_BYTES),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => error.to_string(),
+        _ => "no disk yet".to_owned(),
+    };
+    let served = access(disk, state_dir)?.map_or("not served here".to_owned(), |access| {
+        format!("LUN {} of {} at {}", disk.number, access.target, access.portal)
+    });
+    print(&format!("{}: {}, {size}, {served}\n", disk.module.name, disk.image.display()))
+}
+
+fn size(text: &str) -> Result<u64, String> {
+    let text = text.trim().to_ascii_uppercase();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
+    let unit: Option<u64> = match unit.trim() {
+        "M" | "MB" | "MIB" => Some(1 << 20),
+        "G" | "GB" | "GIB" => Some(1 << 30),
+        "T" | "TB" | "TIB" => Some(1 << 40),
+        _ => None,
+    };
+    let size = unit.and_then(|unit| unit.checked_mul(number.parse().ok()?));
+    let wrong = || format!("write a whole number with its unit, 1M to {}T", DISK_BYTES_MAX >> 40);
+    size.filter(|size| (1..=DISK_BYTES_MAX).contains(size)).ok_or_else(wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_has_a_unit_and_limits() {
+        for (text, bytes) in [("1M", 1 << 20), ("40 gb", 40 << 30), ("16TiB", DISK_BYTES_MAX)] {
+            assert_eq!(size(text), Ok(bytes));
+        }
+        for text in ["", "40", "0G", "1.5G", "-1G", "17T", "G", "99999999999999999T", "4é"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Waits until a module has a state, and gives up when that state cannot come any more.
+
+use std::{
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail};
+use clap::Args;
+use havre_core::status::{ModuleStatus, Phase, State, StateReason};
+
+use super::{DaemonTarget, ModuleArg, complain, meant, order::are_all, with_client};
+
+/// Exit code if the state was not reached.
+pub(super) const NOT_REACHED: u8 = 2;
+/// Pause between two requests for the state.
+pub(super) const POLL: Duration = Duration::from_millis(50);
+/// Time without a change after which the present state counts as final.
+const SETTLED: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+pub(super) struct WaitArgs {
+    #[command(flatten)]
+    module: ModuleArg,
+    /// The states: STOP, WAIT, ALONE, PRIM, SECOND, UP.
+    #[arg(required = true, value_parser = state_named, ignore_case = true)]
+    states: Vec<State>,
+    /// Give up after this many seconds.
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct WaitEndArgs {
+    #[command(flatten)]
+    module: ModuleArg,
+    /// Wait for every module of the node.
+    #[arg(long)]
+    all: bool,
+    /// Give up after this many seconds.
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
+}
+
+fn state_named(word: &str) -> Result<State, String> {
+    Ok(match word.to_ascii_uppercase().as_str() {
+        "STOP" => State::Stop,
+        "WAIT" => State::Wait,
+        "ALONE" => State::Alone,
+        "PRIM" => State::Prim,
+        "SECOND" => State::Second,
+        "UP" => State::Up,
+        _ => return Err("use STOP, WAIT, ALONE, PRIM, SECOND or UP".to_owned()),
+    })
+}
+
+/// Waits until the module has one of the states.
+pub(super) fn state(target: &DaemonTarget, args: &WaitArgs) -> Result<ExitCode> {
+    wait_for(target, (&args.module, false), args.timeout, &args.states)
+}
+
+/// Waits until the module serves or is ready to take over.
+pub(super) fn start(target: &DaemonTarget, args: &WaitEndArgs) -> Result<ExitCode> {
+    let started = [State::Alone, State::Prim, State::Second, State::Up];
+    wait_for(target, (&args.module, args.all), args.timeout, &started)
+}
+
+/// Waits until the module is stopped.
+pub(super) fn stop(target: &DaemonTarget, args: &WaitEndArgs) -> Result<ExitCode> {
+    wait_for(target, (&args.module, args.all), args.timeout, &[State::Stop])
+}
+
+fn wait_for(
+    target: &DaemonTarget,
+    (module, all): (&ModuleArg, bool),
+    timeout: Option<u64>,
+    states: &[State],
+) -> Result<ExitCode> {
+    let end = timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds));
+    with_client(target, async |client| {
+        let names: Vec<String> = match are_all(all, module)? {
+            true => client.status().await?.node.modules.into_iter().map(|m| m.name).collect(),
+            false => vec![meant(&client, module).await?],
+        };
+        for name in names {
+            let mut patience = SettlingObserver::default();
+            loop {
+                let snapshot = client.status().await?;
+                let Some(module) = snapshot.node.modules.iter().find(|m| m.name == name) else {
+                    bail!("module \"{name}\" is not configured here");
+                };
+                if has_reached(module, states) {
+                    break;
+                }
+                let waits = snapshot.waits.get(&name).map_or(String::new(), |w| format!(": {w}"));
+                let shown = format!("{name} is {} {}{waits}", module.state, module.phase);
+                if end.is_some_and(|end| Instant::now() >= end) {
+                    complain(&shown);
+                    return Ok(ExitCode::from(NOT_REACHED));
+                }
+                let settled = patience.is_over(module);
+                if let Some(why) = hopeless(module, states, settled && end.is_none()) {
+                    complain(&why);
+                    return Ok(ExitCode::from(NOT_REACHED));
+                }
+                if settled && patience.tells(&shown) {
+                    complain(&format!("{shown}; still waiting"));
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+pub(super) fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
+    states.contains(&module.state)
+        && match module.state {
+            // A waiting module never becomes Ready.
+            State::Stop | State::Wait => module.phase == Phase::NotReady,
+            _ => module.phase == Phase::Ready,
+        }
+}
+
+/// State of a module on this node, then on its peers.
+type ObservedStates = (State, Phase, Vec<Option<(State, Phase)>>);
+
+/// Since when a module has not changed, and what the user was told last.
+#[derive(Debug, Default)]
+struct SettlingObserver {
+    seen: Option<(ObservedStates, Instant)>,
+    told: String,
+}
+
+impl SettlingObserver {
+    fn is_over(&mut self, module: &ModuleStatus) -> bool {
+        let peers = module.peers.iter().map(|peer| peer.state).collect();
+        let now = (module.state, module.phase, peers);
+        match &self.seen {
+            Some((seen, since)) if *seen == now => since.elapsed() >= SETTLED,
+            _ => {
+                self.seen = Some((now, Instant::now()));
+                false
+            }
+        }
+    }
+
+    /// Whether the user has to be told: the text differs from the last one.
+    fn tells(&mut self, text: &str) -> bool {
+        let new = self.told != text;
+        text.clone_into(&mut self.told);
+        new
+    }
+}
+
+/// Why none of these states can come, if that is certain. `settled`: nothing has changed lately.
+fn hopeless(module: &ModuleStatus, states: &[State], settled: bool) -> Option<String> {
+    let (name, has) = (&module.name, |state: &State| states.contains(state));
+    let (kind, possible) = match module.farm {
+        Some(_) => ("farm or light module", &[State::Stop, State::Wait, State::Up][..]),
+        None => {
+            let states = &[State::Stop, State::Wait, State::Alone, State::Prim, State::Second];
+            ("mirror", &states[..])
+        }
+    };
+    if !possible.iter().any(has) {
+        let possible: Vec<String> = possible.iter().map(ToString::to_string).collect();
+        return Some(format!("{name} is a {kind}: its states are {}", possible.join(", ")));
+    }
+    let beside = module.peers.first().and_then(|peer| peer.state);
+    match module.state {
+        _ if !settled => None,
+        // It starts by itself after a pause.
+        State::Stop
+            if module.checks.guard.retry_at.is_some()
+                || module.reason == StateReason::DaemonStarted =>
+        {
+            None
+        }
+        State::Stop if !has(&State::Wait) => Some(format!(
+            "{name} is {}, and nothing starts it: `havre start -m {name}`",
+            module.reason
+        )),
+        State::Prim if has(&State::Alone) && beside == Some((State::Second, Phase::Ready)) => {
+            Some(format!(
+                "{name} was ALONE and is PRIM now: its secondary is synchronised (to take either: \
+                 `havre waitstate -m {name} ALONE PRIM`)"
+            ))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_runtime::api::samples;
+
+    use super::*;
+
+    #[test]
+    fn a_state_counts_as_reached_when_it_is_ready() {
+        let mut module = samples::module_status("db");
+        (module.state, module.phase) = (State::Second, Phase::Transient);
+        assert!(!has_reached(&module, &[State::Second]));
+        module.phase = Phase::Ready;
+        assert!(has_reached(&module, &[State::Prim, State::Second]));
+        assert!(!has_reached(&module, &[State::Prim]));
+        (module.state, module.phase) = (State::Stop, Phase::NotReady);
+        assert!(has_reached(&module, &[State::Stop]));
+    }
+
+    #[test]
+    fn a_state_that_is_passed_or_cannot_come_is_told_once_nothing_moves_any_more() {
+        let mut module = samples::module_status("db");
+        let told = |module: &ModuleStatus, state| hopeless(module, &[state], true);
+        let passed = told(&module, State::Alone).expect("it is PRIM");
+        assert!(passed.contains("was ALONE and is PRIM now"), "{passed}");
+        assert_eq!(hopeless(&module, &[State::Alone], false), None, "its secondary may be leaving");
+        let never = hopeless(&module, &[State::Up], false).expect("a mirror");
+        assert!(never.contains("STOP, WAIT, ALONE, PRIM, SECOND"), "{never}");
+        for state in [State::Second, State::Stop] {
+            assert_eq!(told(&module, state), None, "an order leads there");
+        }
+        (module.state, module.phase) = (State::Stop, Phase::NotReady);
+        module.reason = "stopped: start_prim failed".into();
+        let stopped = told(&module, State::Alone).expect("nobody starts it");
+        assert!(stopped.contains("start_prim failed") && stopped.contains("havre start -m db"));
+    }
+
+    #[test]
+    fn what_is_waited_for_is_told_once_for_each_state() {
+        let mut patience = SettlingObserver::default();
+        assert!(!patience.is_over(&samples::module_status("db")), "it was seen once");
+        assert!(patience.tells("db is WAIT") && !patience.tells("db is WAIT"));
+        assert!(patience.tells("db is STOP"));
+    }
+}

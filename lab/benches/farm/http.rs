@@ -1,0 +1,240 @@
+//! Requests per second of a farm of two nodes, beside load balancers on a machine of their own in
+//! front of the same two web servers.
+//!
+//! Clients, servers, balancer and network share this machine's processors, which are all busy: what
+//! is compared is the work that one request costs altogether.
+
+use std::{
+    fs,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    process::{Command, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use havre_lab::machines::farm::{FarmSpec, LaboratoryFarm, WebServer, crowd};
+use tokio::{runtime, task::JoinSet};
+
+use crate::{is_installed, median};
+
+const BALANCER: &str = "balancer";
+/// Clients that ask without a pause, each from an address of its own.
+const CLIENTS: usize = 128;
+/// Time per figure.
+const TIME: Duration = Duration::from_secs(2);
+/// How long a balancer may take to start.
+const START_LIMIT: Duration = Duration::from_secs(10);
+
+/// What distributes the requests to the servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum BalancerKind {
+    Farm,
+    /// Distributes connections.
+    HaproxyTcp,
+    /// Distributes requests, over connections to the servers that stay open.
+    HaproxyHttp,
+    /// Distributes requests, as `HaproxyHttp` does.
+    Nginx,
+}
+
+const WAYS: [BalancerKind; 4] =
+    [BalancerKind::Farm, BalancerKind::HaproxyTcp, BalancerKind::HaproxyHttp, BalancerKind::Nginx];
+
+impl BalancerKind {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Farm => "Havre",
+            Self::HaproxyTcp => "HAProxy, mode tcp",
+            Self::HaproxyHttp => "HAProxy, mode http",
+            Self::Nginx => "nginx",
+        }
+    }
+
+    /// Port on the balancer's machine.
+    const fn port(self) -> u16 {
+        8080 + self as u16
+    }
+
+    fn is_possible(self) -> bool {
+        match self {
+            Self::Farm => true,
+            Self::HaproxyTcp | Self::HaproxyHttp => is_installed("haproxy", "-v"),
+            Self::Nginx => is_installed("nginx", "-v"),
+        }
+    }
+}
+
+fn haproxy(servers: &[SocketAddr]) -> String {
+    let servers: String =
+        (1..).zip(servers).map(|(number, to)| format!("  server node{number} {to}\n")).collect();
+    let listen = |way: BalancerKind, mode| {
+        let port = way.port();
+        format!("listen {mode}\n  mode {mode}\n  bind :{port}\n{servers}")
+    };
+    let [tcp, http] =
+        [listen(BalancerKind::HaproxyTcp, "tcp"), listen(BalancerKind::HaproxyHttp, "http")];
+    format!(
+        "global\n  maxconn 4096\ndefaults\n  timeout connect 5s\n  timeout client 60s\n  \
+         timeout server 60s\n  balance roundrobin\n{tcp}{http}  http-reuse always\n"
+    )
+}
+
+fn nginx(servers: &[SocketAddr]) -> String {
+    let servers: String = servers.iter().map(|to| format!("server {to}; ")).collect();
+    format!(
+        "daemon off; worker_processes auto; pid nginx.pid; error_log nginx.log;\n\
+         events {{ worker_connections 4096; }}\n\
+         http {{ access_log off; keepalive_requests 100000000;\n\
+         upstream servers {{ {servers} keepalive {CLIENTS}; keepalive_requests 100000000; }}\n\
+         server {{ listen {}; location / {{ proxy_pass http://servers; proxy_http_version 1.1; \
+         proxy_set_header Connection \"\"; }} }} }}\n",
+        BalancerKind::Nginx.port()
+    )
+}
+
+/// A farm, and a machine on which the balancers run.
+struct WebBenchmark {
+    farm: LaboratoryFarm,
+    balancer: usize,
+    clients: Vec<IpAddr>,
+    _directory: tempfile::TempDir,
+}
+
+impl WebBenchmark {
+    fn new(interface: &'static str, program: &Path) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
+        let spec = FarmSpec {
+            others: vec![BALANCER.to_owned()],
+            ..FarmSpec::of(2, Some(interface), &WebServer::choose(program))
+        };
+        let mut farm = LaboratoryFarm::build(directory.path(), program, spec)?;
+        farm.start_all()?;
+        let clients = farm.add_clients(CLIENTS)?.into_iter().map(IpAddr::from).collect();
+        let balancer = farm.cluster.machine_named(BALANCER).context("built with it")?;
+        let site = Self { farm, balancer, clients, _directory: directory };
+        site.start_balancers()?;
+        Ok(site)
+    }
+
+    /// Starts the balancers that are installed. They end with their machine.
+    fn start_balancers(&self) -> Result<()> {
+        let lab = self.farm.cluster.lab();
+        let directory = lab.machine(self.balancer).directory();
+        let port = self.farm.address().port();
+        let servers = [0, 1].map(|node| SocketAddr::from((lab.machine(node).v4(0), port)));
+        let [first, second] = [directory.join("haproxy.cfg"), directory.join("nginx.conf")];
+        fs::write(&first, haproxy(&servers))?;
+        fs::write(&second, nginx(&servers))?;
+        let mut haproxy = Command::new("haproxy");
+        haproxy.arg("-db").arg("-f").arg(first);
+        let mut nginx = Command::new("nginx");
+        nginx.arg("-p").arg(directory).arg("-c").arg(second);
+        for (way, mut command) in
+            [(BalancerKind::HaproxyHttp, haproxy), (BalancerKind::Nginx, nginx)]
+        {
+            if way.is_possible() {
+                command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+                self.farm.cluster.spawn(self.balancer, &mut command)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn address(&self, way: BalancerKind) -> SocketAddr {
+        match way {
+            BalancerKind::Farm => self.farm.address(),
+            _ => (self.farm.cluster.lab().machine(self.balancer).v4(0), way.port()).into(),
+        }
+    }
+
+    /// Waits until both servers have answered clients through `way`.
+    fn wait(&self, way: BalancerKind) -> Result<()> {
+        let machine = self.farm.cluster.lab().machine(self.farm.client());
+        let begun = Instant::now();
+        loop {
+            let answers =
+                machine.in_network(|| crowd::ask_each(&self.clients, self.address(way)))?;
+            let answers: Vec<String> =
+                answers.into_iter().filter_map(|answer| Some(answer.ok()?.0)).collect();
+            let served = |node: &str| answers.iter().any(|name| name == node);
+            if answers.len() == self.clients.len() && served("node1") && served("node2") {
+                return Ok(());
+            }
+            ensure!(begun.elapsed() < START_LIMIT, "{way:?} does not serve: {answers:?}");
+            thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    /// Requests per second of all clients. `keep`: each keeps its connection.
+    fn measure(&self, way: BalancerKind, keep: bool) -> Result<f64> {
+        let machine = self.farm.cluster.lab().machine(self.farm.client());
+        let (to, until) = (self.address(way), Instant::now() + TIME);
+        let threads = thread::available_parallelism()?.get();
+        let shares = self.clients.chunks(self.clients.len().div_ceil(threads));
+        let count = machine.in_network(|| {
+            thread::scope(|scope| {
+                let threads: Vec<_> =
+                    shares.map(|share| scope.spawn(move || ask(share, to, keep, until))).collect();
+                let counts = threads.into_iter().map(|t| t.join().expect("it does not panic"));
+                counts.sum::<Result<u64>>()
+            })
+        })?;
+        Ok(count as f64 / TIME.as_secs_f64())
+    }
+}
+
+/// Number of answers that these clients get before `until`.
+fn ask(clients: &[IpAddr], to: SocketAddr, keep: bool, until: Instant) -> Result<u64> {
+    runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let mut asking = JoinSet::new();
+        for from in clients.iter().copied() {
+            asking.spawn(async move {
+                let mut count = 0;
+                while Instant::now() < until {
+                    let (mut stream, _, request) = crowd::connect(from, to).await?;
+                    count += 1;
+                    while keep && Instant::now() < until {
+                        crowd::exchange(&mut stream, request).await?;
+                        count += 1;
+                    }
+                }
+                Ok(count)
+            });
+        }
+        asking.join_all().await.into_iter().sum()
+    })
+}
+
+/// Measures and prints.
+pub(crate) fn print(rounds: usize, program: &Path) -> Result<()> {
+    for interface in ["vmac_directed", "vmac_invisible"] {
+        let site = WebBenchmark::new(interface, program)?;
+        let ways: Vec<BalancerKind> = WAYS.into_iter().filter(|way| way.is_possible()).collect();
+        for way in &ways {
+            site.wait(*way)?;
+        }
+        let mut figures = vec![[const { Vec::new() }; 2]; ways.len()];
+        for _ in 0..rounds {
+            for (way, figures) in ways.iter().zip(&mut figures) {
+                for (keep, figures) in [true, false].into_iter().zip(figures) {
+                    figures.push(site.measure(*way, keep)?);
+                }
+            }
+        }
+        let medians: Vec<[f64; 2]> = figures.into_iter().map(|both| both.map(median)).collect();
+        println!("| requests per second, {interface} | connections kept | a new one each time |");
+        println!("|---|---|---|");
+        for way in WAYS {
+            let Some(place) = ways.iter().position(|known| *known == way) else {
+                println!("| {} | not installed | |", way.name());
+                continue;
+            };
+            let ([kept, new], farm) = (medians[place], medians[0]);
+            let [first, second] = [kept / farm[0], new / farm[1]];
+            println!("| {} | {kept:.0} ({first:.2}) | {new:.0} ({second:.2}) |", way.name());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,258 @@
+//! `havre demo`: a pair and a witness on this machine, a client that writes, a primary that dies,
+//! and the count of what was lost; or, with `--farm`, three nodes that share an address.
+//!
+//! Everything runs in namespaces of its own ([`crate::machines`]). Without root the same faults run in
+//! the simulator.
+
+pub mod application;
+mod console;
+mod farm;
+pub mod postgresql;
+mod report;
+mod simulated;
+pub mod workload;
+
+use std::{
+    path::Path,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, bail};
+use application::Application;
+use havre_core::{effect::ModuleOrder, status::State};
+use report::{FailoverReport, FailoverRound};
+use workload::{AcknowledgedRecords, Workload};
+
+use crate::machines::{
+    cluster::Cluster,
+    directory::LaboratoryDirectory,
+    pair::{LaboratoryPair, PairSpec},
+};
+
+/// Port of the application.
+pub const PORT: u16 = 7000;
+/// Silence after which the nodes of the demonstration give each other up.
+const TIMEOUT: Duration = Duration::from_secs(1);
+const PULSE: Duration = Duration::from_millis(100);
+/// Records acknowledged before and after each fault.
+const RECORDS: u64 = 500;
+/// Longest wait for any one step of the demonstration.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Arguments of `havre demo`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct DemoArgs {
+    /// Show three nodes that share an address instead of a pair.
+    #[arg(long)]
+    pub farm: bool,
+    /// Leave the cluster running, and print address and password of its console.
+    #[arg(long)]
+    pub keep: bool,
+    /// Run the bundled application even if PostgreSQL (nginx, with --farm) is installed.
+    #[arg(long)]
+    pub ledger: bool,
+    /// How often the primary (with --farm, a node) is killed.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=1000)
+    )]
+    pub rounds: u32,
+}
+
+/// Runs the demonstration. The exit code is not zero if an acknowledged write was lost.
+///
+/// # Errors
+/// The cluster does not come up; the text names the trace of the daemon concerned.
+pub fn run(args: &DemoArgs) -> Result<ExitCode> {
+    if args.farm {
+        return farm::run(args);
+    }
+    if !rustix::process::geteuid().is_root() {
+        return simulated::pair();
+    }
+    let application = Application::choose(args.ledger);
+    let directory = LaboratoryDirectory::create("demo", false)?;
+    let program = std::env::current_exe().context("the path of this program")?;
+    say(&format!("the application is {}", application.name()));
+    say("building two nodes and a witness in network namespaces");
+    let spec = application.spec(directory.path(), &program)?;
+    let mut pair = LaboratoryPair::build(directory.path(), &program, spec)?;
+    application.prepare(&pair.disk(0))?;
+    say("starting the daemons; node1 becomes primary, node2 copies its data");
+    pair.start_all()?;
+    say(&format!("the application answers at the virtual address {}", pair.virtual_address()));
+    let report = rounds(&mut pair, &application, args.rounds)?;
+    print!("{report}");
+    if args.keep {
+        say("the cluster runs on. From another terminal, as root:");
+        keep(&mut pair.cluster, "state", None, directory.path())?;
+        start_again(&pair)?;
+    }
+    application.verify(&pair)?.lines().for_each(say);
+    drop(pair);
+    Ok(if report.lost() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The last checks need the pair as it was; the user may have stopped it.
+fn start_again(pair: &LaboratoryPair) -> Result<()> {
+    let begun = Instant::now();
+    while let Err(error) = pair.wait_until_whole(TIMEOUT) {
+        if begun.elapsed() > LIMIT {
+            return Err(error);
+        }
+        for node in [0, 1] {
+            // Refused where it is started.
+            let _ = pair.order(node, ModuleOrder::Start);
+        }
+    }
+    Ok(())
+}
+
+fn say(text: &str) {
+    println!("demo: {text}");
+}
+
+/// What the pair of the demonstration runs: a ledger on a replicated directory, which is made in
+/// `directory`.
+///
+/// # Errors
+/// The directory cannot be made.
+pub fn spec(directory: &Path, program: &Path) -> Result<PairSpec> {
+    let data = directory.join("data");
+    std::fs::create_dir(&data).with_context(|| data.display().to_string())?;
+    Ok(ledger_in(&data, program))
+}
+
+/// A pair that runs the ledger, whose file lies in the replicated directory `data`.
+pub fn ledger_in(data: &Path, program: &Path) -> PairSpec {
+    let start = format!(
+        "#!/bin/sh\n\
+         # The application: appends lines durably. It goes on in the background.\n\
+         {} ledger $DATA/ledger 0.0.0.0:{PORT} &\n\
+         echo $! > $SAFEUSERVAR/pid\n",
+        program.display()
+    );
+    let stop = "#!/bin/sh\n\
+         [ -r $SAFEUSERVAR/pid ] || exit 0\n\
+         kill $(cat $SAFEUSERVAR/pid) 2>/dev/null\n\
+         rm -f $SAFEUSERVAR/pid\n"
+        .to_owned();
+    PairSpec {
+        timeout: TIMEOUT,
+        pulse: PULSE,
+        variables: vec![("DATA".to_owned(), data.display().to_string())],
+        excluded: None,
+        replicated: Some(data.to_owned()),
+        scripts: vec![("start_prim".to_owned(), start), ("stop_prim".to_owned(), stop)],
+    }
+}
+
+/// Kills the primary a number of times under load and reads everything back at the end.
+fn rounds(
+    pair: &mut LaboratoryPair,
+    application: &Application,
+    count: u32,
+) -> Result<FailoverReport> {
+    let address = pair.virtual_address();
+    let place = pair.cluster.lab().client_namespace()?;
+    let workload = Workload::start_with(place, application.client(address));
+    let mut rounds = Vec::new();
+    for number in 1..=count {
+        rounds.push(round(pair, &workload, number)?);
+    }
+    let seen = workload.stop();
+    say("reading every acknowledged record back");
+    let found = read_back(pair, application)?;
+    for round in &mut rounds {
+        round.gap = seen.longest_gap_between(round.fault_at, round.whole_at);
+    }
+    Ok(FailoverReport::new(&seen, &found, rounds))
+}
+
+fn round(pair: &mut LaboratoryPair, workload: &Workload, number: u32) -> Result<FailoverRound> {
+    await_records(workload, "before the fault")?;
+    let primary = pair.primary().context("exactly one node should be primary")?;
+    let name = |node: usize| format!("node{}", node + 1);
+    say(&format!(
+        "round {number}: {} records acknowledged; killing everything on {} and cutting its cable",
+        workload.acknowledged(),
+        name(primary)
+    ));
+    let fault_at = Instant::now();
+    pair.cluster.power_off(primary)?;
+    let other = 1 - primary;
+    pair.wait_for(other, State::Alone, LIMIT)?;
+    say(&format!("{} has taken over after {} ms", name(other), fault_at.elapsed().as_millis()));
+    await_records(workload, "after the takeover")?;
+    say(&format!("bringing {} back: it copies what changed meanwhile", name(primary)));
+    pair.cluster.revive(primary)?;
+    let copied = follow_resync(pair, other, primary)?;
+    say(&format!("{} is up to date again", name(primary)));
+    await_records(workload, "after the resynchronisation")?;
+    Ok(FailoverRound { fault_at, whole_at: Instant::now(), gap: Duration::ZERO, copied })
+}
+
+fn await_records(workload: &Workload, when: &str) -> Result<()> {
+    if workload.wait_for(RECORDS, LIMIT) {
+        return Ok(());
+    }
+    bail!("the application acknowledges no more records {when}")
+}
+
+/// Shows the progress of a resynchronisation until the target is up to date; returns how many bytes
+/// were copied.
+fn follow_resync(pair: &LaboratoryPair, source: usize, target: usize) -> Result<u64> {
+    let begun = Instant::now();
+    loop {
+        let status = pair.status(target);
+        if let Some(progress) = status.as_ref().and_then(|status| status.resync) {
+            let percent = progress.bytes_done * 100 / progress.bytes_total.max(1);
+            say(&format!("resynchronising: {percent} %, {} bytes copied", progress.bytes_copied));
+        }
+        if status.is_some_and(|s| s.state == State::Second && s.up_to_date) {
+            pair.wait_for(source, State::Prim, LIMIT)?;
+            return pair.bytes_resynchronised(target);
+        }
+        if begun.elapsed() > LIMIT {
+            bail!("not up to date in time; see {}", pair.cluster.trace_file(target).display());
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Every record that the application has now.
+///
+/// # Errors
+/// It does not answer.
+pub fn read_back(pair: &LaboratoryPair, application: &Application) -> Result<Vec<String>> {
+    let connect = application.client(pair.virtual_address());
+    pair.cluster
+        .lab()
+        .as_client(move || connect(Duration::from_secs(10))?.read())
+        .context("the application cannot be read back")
+}
+
+/// Says how to enter the machines of the nodes and of the clients, and leaves everything running
+/// until the user has seen enough. `words`: what to ask a node.
+fn keep(cluster: &mut Cluster, words: &str, clients: Option<&str>, directory: &Path) -> Result<()> {
+    (0..cluster.nodes()).try_for_each(|node| say_how_to_enter(cluster, node, words))?;
+    clients.iter().for_each(|line| println!("  {line}"));
+    say(&format!("files are in {}", directory.display()));
+    console::offer(cluster)?;
+    console::switch_power(cluster)
+}
+
+fn say_how_to_enter(cluster: &Cluster, node: usize, words: &str) -> Result<()> {
+    let machine = cluster.lab().machine(node);
+    let Some(first) = machine.first_process() else { return Ok(()) };
+    println!(
+        "  {}: nsenter -n -m -p -t {first} {} --state-dir {} {words}",
+        machine.name(),
+        std::env::current_exe()?.display(),
+        cluster.state_dir(node).display()
+    );
+    Ok(())
+}

@@ -1,0 +1,203 @@
+//! One life of a machine, from power-on to power-off: a process namespace and a mount namespace.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufRead, BufReader},
+    os::{fd::AsFd, unix::fs::MetadataExt},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use havre_linux::fuse::{MountedFileSystem, is_replicated};
+use rustix::{
+    process::{Pid, Signal, kill_process},
+    thread::{LinkNameSpaceType, UnshareFlags},
+};
+
+use crate::machines::{
+    init,
+    namespace::{NetworkNamespace, join, on_own_thread, unshare},
+    services,
+};
+
+/// How long killed processes may take to end.
+const DEATH_LIMIT: Duration = Duration::from_secs(10);
+/// After this time, a killed process is taken to wait for a mount that nobody serves any more.
+const ABORT_AFTER: Duration = Duration::from_millis(500);
+
+/// A running machine. Its first process ends when this value does, and everything with it.
+#[derive(Debug)]
+pub(super) struct RunningMachine {
+    first: Child,
+    network: NetworkNamespace,
+    mounts: File,
+    processes: File,
+    /// Control group of the machine's own service manager, if it has one.
+    group: Option<PathBuf>,
+}
+
+impl RunningMachine {
+    /// Starts the first process and waits until the disks are mounted.
+    pub(super) fn start(
+        program: &Path,
+        network: &NetworkNamespace,
+        binds: &[(PathBuf, PathBuf)],
+    ) -> io::Result<Self> {
+        let mut command = Command::new(program);
+        command.arg(init::COMMAND);
+        for (from, to) in binds {
+            command.arg(from).arg(to);
+        }
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut first = on_own_thread(|| {
+            network.move_in()?;
+            unshare(UnshareFlags::NEWPID | UnshareFlags::NEWNS)?;
+            command.spawn().map_err(|error| super::start_error(command.get_program(), error))
+        })?;
+        let mut answer = String::new();
+        let output = first.stdout.take().expect("stdout was asked for");
+        BufReader::new(output).read_line(&mut answer)?;
+        if answer.trim_end() != init::READY {
+            let _ = first.kill();
+            let _ = first.wait();
+            let text = format!("the first process did not start: {}", answer.trim_end());
+            return Err(io::Error::other(text));
+        }
+        let namespaces = PathBuf::from(format!("/proc/{}/ns", first.id()));
+        Ok(Self {
+            network: network.try_clone()?,
+            mounts: File::open(namespaces.join("mnt"))?,
+            processes: File::open(namespaces.join("pid"))?,
+            group: None,
+            first,
+        })
+    }
+
+    /// Starts programs from now on in the namespaces of a service manager that runs within this
+    /// machine. `group`: the manager's control group.
+    pub(super) fn adopt(&mut self, manager: u32, group: PathBuf) -> io::Result<()> {
+        let namespaces = PathBuf::from(format!("/proc/{manager}/ns"));
+        self.mounts = File::open(namespaces.join("mnt"))?;
+        self.processes = File::open(namespaces.join("pid"))?;
+        self.group = Some(group);
+        Ok(())
+    }
+
+    pub(super) fn pid(&self) -> u32 {
+        self.first.id()
+    }
+
+    /// Runs `job` on a thread in the machine's network, with its mounts.
+    pub(super) fn enter<T: Send>(
+        &self,
+        job: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        on_own_thread(|| {
+            self.move_in()?;
+            job()
+        })
+    }
+
+    /// Starts a program in all of the machine's namespaces.
+    pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
+        on_own_thread(|| {
+            // A thread whose children belong to another process namespace cannot start threads:
+            // it only starts the program.
+            join(self.processes.as_fd(), LinkNameSpaceType::ProcessID)?;
+            self.move_in()?;
+            command.spawn()
+        })
+    }
+
+    fn move_in(&self) -> io::Result<()> {
+        self.network.move_in()?;
+        // A thread may change its mount namespace only with a working directory of its own.
+        unshare(UnshareFlags::FS)?;
+        join(self.mounts.as_fd(), LinkNameSpaceType::Mount)
+    }
+
+    /// Kills the first process; the kernel kills all others of its namespace with it. Returns
+    /// when none of them runs any more.
+    pub(super) fn kill(mut self) -> io::Result<()> {
+        self.first.kill()?;
+        let begun = Instant::now();
+        while let Some(survivor) = self.living()?.first() {
+            if begun.elapsed() > ABORT_AFTER {
+                abort_mounts(*survivor);
+            }
+            if begun.elapsed() > DEATH_LIMIT {
+                return Err(io::Error::other("processes of the machine survive its power cut"));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        if let Some(group) = &self.group {
+            services::forget(group);
+        }
+        Ok(())
+    }
+
+    /// Sends a signal to every process but the first.
+    pub(super) fn signal_all(&self, signal: Signal) -> io::Result<()> {
+        for pid in self.living()? {
+            // It may have ended since it was listed.
+            let _ = kill_process(pid, signal);
+        }
+        Ok(())
+    }
+
+    /// The processes of the machine without the first one and without those that have ended.
+    fn living(&self) -> io::Result<Vec<Pid>> {
+        let own = format!("pid:[{}]", self.processes.metadata()?.ino());
+        let mut living = Vec::new();
+        for entry in fs::read_dir("/proc")? {
+            let name = entry?.file_name();
+            let Some(pid) = name.to_str().and_then(|n| n.parse::<i32>().ok()) else { continue };
+            let same = fs::read_link(format!("/proc/{pid}/ns/pid"))
+                .is_ok_and(|namespace| namespace.as_os_str() == own.as_str());
+            let first = u32::try_from(pid).is_ok_and(|pid| pid == self.first.id());
+            if same && !first && !has_ended(pid) {
+                living.extend(Pid::from_raw(pid));
+            }
+        }
+        Ok(living)
+    }
+}
+
+/// Ends the connections of the replicated directories that were mounted in this process's machine.
+fn abort_mounts(process: Pid) {
+    let table = |process: &str| fs::read_to_string(format!("/proc/{process}/mountinfo"));
+    let mounts = |process: &str| -> Vec<MountedFileSystem> {
+        let all = table(process).unwrap_or_default();
+        all.lines().filter_map(MountedFileSystem::parse).collect()
+    };
+    // The machine also sees the mounts of its host, which must go on.
+    let host = mounts("self");
+    for mount in mounts(&process.as_raw_nonzero().to_string()) {
+        if is_replicated(&mount.kind) && !host.contains(&mount) {
+            let _ = mount.abort();
+        }
+    }
+}
+
+/// Whether a process has ended, reaped by its parent or not.
+fn has_ended(pid: i32) -> bool {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    // The state follows the name, which is in parentheses and may hold any character.
+    let state = stat.rsplit_once(')').and_then(|(_, rest)| rest.trim_start().chars().next());
+    matches!(state, None | Some('Z' | 'X'))
+}
+
+impl Drop for RunningMachine {
+    fn drop(&mut self) {
+        let _ = self.first.kill();
+        // The first process of a process namespace ends only after all others have been reaped, and
+        // the caller may be the parent that still has to do that: never wait without a limit here.
+        for _ in 0..100 {
+            if !matches!(self.first.try_wait(), Ok(None)) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}

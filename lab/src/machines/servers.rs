@@ -1,0 +1,323 @@
+//! Whole servers in a laboratory: each boots a real systemd on a writable layer of its own over a
+//! root, so that packages, units and modules run as at a site and change nothing outside.
+//!
+//! A server has two disks that lose power ([`disks`]): one for that layer and the state directory,
+//! one for the applications' data. `servers/boot.sh` puts them together. This keeps accidents in,
+//! not attacks: root on a server is root of this machine's kernel.
+
+mod data_disk;
+mod installation;
+pub mod processes;
+
+use std::{
+    ffi::{OsStr, OsString},
+    fs::{self, File},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use havre_core::status::ModuleStatus;
+use havre_runtime::api::client::AdminClient;
+
+pub use self::{data_disk::HangingDisk, installation::cluster_xml};
+use super::{
+    Lab, SharedPath, disks, output_within,
+    services::{self, RunningSystemd},
+};
+
+/// A folder that all servers see, by its path there.
+pub const SHARED: &str = "/.lab/shared";
+/// The environment of a program that is started on a server.
+pub const ENVIRONMENT: [(&str, &str); 3] = [
+    ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
+    ("HOME", "/root"),
+    ("LANG", "C.UTF-8"),
+];
+const BOOT: &str = include_str!("servers/boot.sh");
+/// Folders of the laboratory at which each server mounts its disks.
+const DISKS: [&str; 2] = ["system", "data"];
+/// How long a command or an orderly shutdown may take.
+const COMMAND_LIMIT: Duration = Duration::from_secs(900);
+/// How long a daemon may take to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(20);
+
+/// What all servers of a laboratory are made of.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerSpec {
+    /// A system with systemd; it is only read.
+    pub root: PathBuf,
+    /// Directories on the data disk. They begin with what the root has there.
+    pub data: Vec<PathBuf>,
+    /// Names of the networks in `cluster.xml`.
+    pub lans: Vec<String>,
+    /// Size of each disk; it takes room only for what is written.
+    pub disk_bytes: u64,
+}
+
+impl Default for ServerSpec {
+    fn default() -> Self {
+        let lans = vec!["default".to_owned()];
+        Self { root: "/".into(), data: Vec::new(), lans, disk_bytes: 16 << 30 }
+    }
+}
+
+/// Booted servers, numbered from 0.
+#[derive(Debug)]
+pub struct Servers {
+    lab: Lab,
+    spec: ServerSpec,
+    /// Of each server that is on.
+    managers: Vec<Option<RunningSystemd>>,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl Servers {
+    /// Boots a server for each name. Files are kept under `directory`, which must exist and belong
+    /// to this laboratory alone; `program` is the `havre` executable.
+    ///
+    /// # Errors
+    /// Not root, or the root does not boot.
+    pub fn boot(
+        directory: &Path,
+        program: &Path,
+        names: &[&str],
+        spec: &ServerSpec,
+    ) -> Result<Self> {
+        let root = spec.root.canonicalize().with_context(|| spec.root.display().to_string())?;
+        ensure!(
+            root.join("lib/systemd/systemd").exists(),
+            "the system in {} has no systemd: install it there",
+            root.display()
+        );
+        let mut lab = Lab::new(directory, program, u8::try_from(spec.lans.len())?)?;
+        lab.disk_bytes = spec.disk_bytes;
+        for folder in DISKS.into_iter().chain(["shared", "bin"]) {
+            fs::create_dir_all(directory.join(folder))?;
+        }
+        let mut hosts = vec!["127.0.0.1 localhost\n::1 localhost\n".to_owned()];
+        let disks = DISKS.map(|disk| SharedPath { path: directory.join(disk) });
+        for name in names {
+            let number = lab.add_machine_with_disks(name, &disks)?;
+            hosts.push(format!("{} {name}\n", Lab::machine_v4(0, number)));
+        }
+        fs::write(directory.join("shared/.hosts"), hosts.concat())?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let spec = ServerSpec { root, ..spec.clone() };
+        let mut servers = Self { lab, spec, managers: vec![None; names.len()], runtime };
+        (0..names.len()).try_for_each(|number| servers.power_on(number))?;
+        Ok(servers)
+    }
+
+    pub const fn lab(&self) -> &Lab {
+        &self.lab
+    }
+
+    pub const fn lab_mut(&mut self) -> &mut Lab {
+        &mut self.lab
+    }
+
+    pub fn name(&self, number: usize) -> &str {
+        self.lab.machine(number).name()
+    }
+
+    /// The folder that the servers see as [`SHARED`].
+    pub fn shared(&self) -> PathBuf {
+        self.lab.directory.join("shared")
+    }
+
+    /// A folder with a command for each server, named like it, that runs its arguments there.
+    pub fn doors(&self) -> PathBuf {
+        self.lab.directory.join("bin")
+    }
+
+    /// A program on a server; it fails if the server is off.
+    pub fn command(&self, number: usize, program: impl AsRef<OsStr>) -> Command {
+        Self::through(&self.doors().join(self.name(number)), program)
+    }
+
+    /// A program behind one of the [`doors`](Self::doors).
+    pub fn through(door: &Path, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new("sh");
+        command.arg(door).arg(program);
+        command.env_clear().envs(ENVIRONMENT).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs a script on a server up to its first failure; returns its standard output.
+    ///
+    /// # Errors
+    /// It fails; the text is what it said.
+    pub fn shell(&self, number: usize, script: &str) -> Result<String> {
+        output_of(self.command(number, "sh").args(["-ec", script]))
+            .with_context(|| format!("{}# {script}", self.name(number)))
+    }
+
+    /// A file of a server as this process reaches it, while the server is on.
+    pub fn path(&self, number: usize, path: impl AsRef<Path>) -> PathBuf {
+        let (path, pid) = (path.as_ref(), self.managers[number].as_ref().map_or(0, |m| m.pid));
+        Path::new(&format!("/proc/{pid}/root")).join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    /// A module on a server, as its daemon says; `None` if it does not answer.
+    pub fn status(&self, number: usize, module: &str) -> Option<ModuleStatus> {
+        let client = AdminClient::of(&self.path(number, "/var/lib/havre"));
+        let asked = async { tokio::time::timeout(ANSWER_LIMIT, client.status()).await };
+        let snapshot = self.runtime.block_on(asked).ok()?.ok()?;
+        snapshot.node.modules.into_iter().find(|status| status.name == module)
+    }
+
+    /// The control group of all processes of a server, while it is on.
+    pub fn group(&self, number: usize) -> Option<&Path> {
+        self.managers[number].as_ref().map(|manager| manager.group.as_path())
+    }
+
+    /// Boots a server, and waits until what is enabled there was started.
+    ///
+    /// # Errors
+    /// It does not boot.
+    pub fn power_on(&mut self, number: usize) -> Result<()> {
+        let name = self.name(number).to_owned();
+        let places = [&self.lab.directory, &self.spec.root, &self.lab.program];
+        let mut arguments = vec![OsString::from(&name), (number + 1).to_string().into()];
+        arguments.extend(places.into_iter().chain(&self.spec.data).map(OsString::from));
+        self.each_cable(number, Lab::repair)?;
+        let machine = self.lab.machine_mut(number);
+        machine.power_on()?;
+        let log = machine.directory().join("boot.log");
+        let boot = machine.boot.as_mut().expect("it was switched on above");
+        let manager = services::launch(boot, BOOT, &arguments, File::create(&log)?.into());
+        let said = || fs::read_to_string(&log).unwrap_or_default();
+        let manager = manager.map_err(|error| anyhow!("{name}: {error}: {}", said().trim()))?;
+        let door = self.doors().join(&name);
+        let (group, pid) = (manager.group.display(), manager.pid);
+        let enter = format!(
+            "#!/bin/sh\n[ -d {group} ] || {{ echo '{name} is off' >&2; exit 1; }}\n\
+             echo 0 >{group}/init.scope/cgroup.procs && exec nsenter -a -t {pid} -- \"$@\"\n"
+        );
+        fs::write(&door, enter)?;
+        fs::set_permissions(&door, fs::Permissions::from_mode(0o755))?;
+        self.managers[number] = Some(manager);
+        self.shell(number, "systemctl is-system-running --wait || true").map(drop)
+    }
+
+    /// Cuts the power of a server: what its disks have not written is lost.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn power_off(&mut self, number: usize) -> Result<()> {
+        self.each_cable(number, Lab::unplug)?;
+        self.managers[number] = None;
+        Ok(self.lab.machine_mut(number).power_off()?)
+    }
+
+    /// Shuts a server down in order, unless it does so already, and boots it again.
+    ///
+    /// # Errors
+    /// It does not end, or not boot.
+    pub fn reboot(&mut self, number: usize) -> Result<()> {
+        let pid = self.managers[number].as_ref().context("the server is off")?.pid;
+        // The command may end with the server.
+        let _ = self.shell(number, "systemctl --no-block start reboot.target");
+        let begun = Instant::now();
+        while services::is_systemd(pid) {
+            ensure!(begun.elapsed() < COMMAND_LIMIT, "{} does not shut down", self.name(number));
+            std::thread::sleep(POLL);
+        }
+        self.flush(number)?;
+        self.power_off(number)?;
+        self.power_on(number)
+    }
+
+    /// Puts a new server with the same name and address in the place of one.
+    ///
+    /// # Errors
+    /// It does not boot.
+    pub fn replace(&mut self, number: usize) -> Result<()> {
+        self.power_off(number)?;
+        for disk in 0..DISKS.len() {
+            disks::format(&self.lab.machine(number).disk(disk), self.spec.disk_bytes)?;
+        }
+        self.power_on(number)
+    }
+
+    /// Makes all that was written on a server durable, as some minutes of waiting would.
+    ///
+    /// # Errors
+    /// The server is off.
+    pub fn flush(&self, number: usize) -> Result<()> {
+        for disk in DISKS {
+            rustix::fs::syncfs(File::open(self.on_disk(number, disk)?)?)?;
+        }
+        Ok(())
+    }
+
+    /// The same for the system disk alone, which has the logs.
+    ///
+    /// # Errors
+    /// The server is off.
+    pub fn flush_system_disk(&self, number: usize) -> Result<()> {
+        Ok(rustix::fs::syncfs(File::open(self.on_disk(number, DISKS[0])?)?)?)
+    }
+
+    /// Fills the data disk of a server; returns the file to remove for room.
+    ///
+    /// # Errors
+    /// The server is off.
+    pub fn fill_disk(&self, number: usize) -> Result<PathBuf> {
+        let ballast = self.on_disk(number, "data/ballast")?;
+        disks::fill(&ballast)?;
+        Ok(ballast)
+    }
+
+    /// Stops every process of a server, unnoticed by them, or lets them go on.
+    ///
+    /// # Errors
+    /// The server is off.
+    pub fn freeze(&self, number: usize, frozen: bool) -> Result<()> {
+        let switch = self.group(number).context("the server is off")?.join("cgroup.freeze");
+        Ok(fs::write(switch, if frozen { "1" } else { "0" })?)
+    }
+
+    /// Does the same to every cable of a server, such as [`Lab::isolate`].
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn each_cable(
+        &self,
+        number: usize,
+        act: fn(&Lab, usize, u8) -> std::io::Result<()>,
+    ) -> Result<()> {
+        Ok((0..self.lab.networks).try_for_each(|network| act(&self.lab, number, network))?)
+    }
+
+    fn on_disk(&self, number: usize, path: &str) -> Result<PathBuf> {
+        Ok(self.lab.machine(number).seen_from_outside(&self.lab.directory.join(path))?)
+    }
+}
+
+/// Runs a command to its end; returns its standard output.
+///
+/// # Errors
+/// It fails; the text is what it said.
+pub fn output_of(command: &mut Command) -> Result<String> {
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let done = output_within(child, COMMAND_LIMIT)?;
+    let said = String::from_utf8_lossy(&done.stdout).into_owned();
+    if !done.status.success() {
+        bail!("{}\n{said}{}", done.status, String::from_utf8_lossy(&done.stderr).trim_end());
+    }
+    Ok(said)
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        for number in 0..self.managers.len() {
+            // What stays ends with this process.
+            let _ = self.power_off(number);
+        }
+    }
+}

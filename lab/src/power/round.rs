@@ -1,0 +1,155 @@
+//! Performs one round of power cuts on real daemons, as its plan says, and judges what is left.
+
+use std::{
+    fs,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, anyhow};
+use havre_core::{effect::ModuleOrder, rng::Rng, status::State};
+
+use super::{PairActivity, PairRole, PowerCutPlan};
+use crate::trial::{self, LIMIT, Trial, TrialError, TrialOutcome};
+
+/// Bytes that a resynchronisation has to copy: enough to cut the power while it runs.
+const BULK_BYTES: usize = 96 << 20;
+const POLL: Duration = Duration::from_millis(20);
+
+/// Runs a round; files are kept under `directory`, which must exist and belong to it alone. `tell`
+/// gets what happens.
+///
+/// # Errors
+/// The laboratory itself fails: there is no verdict.
+pub fn run(
+    plan: &PowerCutPlan,
+    directory: &Path,
+    program: &Path,
+    tell: &mut dyn FnMut(&str),
+) -> Result<TrialOutcome> {
+    let disk = directory.join("disk");
+    let pair =
+        trial::prepare(plan.ground, (directory, &disk), program, trial::NameChanges::Shuffled)?;
+    pair.cluster.install()?;
+    let mut trial = Trial::start(pair, &disk, tell)?;
+    let played = play(plan, &mut trial);
+    trial.judge(played)
+}
+
+const fn node_of(part: PairRole) -> usize {
+    match part {
+        PairRole::Primary => 0,
+        PairRole::Secondary => 1,
+    }
+}
+
+/// Some of the ledger's renames cost a short resync, during which a switchover is refused.
+fn swap(trial: &Trial<'_>) -> Result<(), TrialError> {
+    let begun = Instant::now();
+    loop {
+        match trial.pair.order(0, ModuleOrder::Swap) {
+            Err(_) if begun.elapsed() < trial::LIMIT => thread::sleep(Duration::from_millis(50)),
+            ordered => return ordered.map_err(TrialError::Stuck),
+        }
+    }
+}
+
+/// Performs the plan; returns how long the pair took to be in sync again.
+fn play(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Duration, TrialError> {
+    trial.records(plan.records)?;
+    match plan.moment {
+        PairActivity::Serving => {}
+        PairActivity::Resynchronising => begin_resynchronisation(plan, trial)?,
+        PairActivity::Swapping(span) => {
+            trial.say("is told to swap", 0);
+            swap(trial)?;
+            thread::sleep(span);
+        }
+    }
+    let returns = cut(plan, trial)?;
+    thread::sleep(plan.dark);
+    let later = plan.other.map_or(Duration::ZERO, |other| other.later);
+    come_back(&returns, later, trial)?;
+    if let Some(span) = plan.other.and_then(|other| other.again) {
+        thread::sleep(span);
+        let nodes: Vec<usize> = returns.into_iter().filter(|machine| *machine < 2).collect();
+        cut_at_once(&nodes, trial)?;
+        come_back(&nodes, later, trial)?;
+    }
+    let took = trial.whole()?;
+    trial.records(20)?;
+    Ok(took)
+}
+
+/// Cuts the power as planned; returns the machines concerned in the order of their return.
+fn cut(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Vec<usize>> {
+    let first = node_of(plan.first);
+    let Some(other) = plan.other else {
+        cut_at_once(&[first], trial)?;
+        return Ok(vec![first]);
+    };
+    let early = node_of(other.returns_first);
+    let nodes = vec![early, 1 - early];
+    if other.after.is_zero() {
+        let witness = trial.pair.cluster.witness().filter(|_| other.witness_too);
+        let all: Vec<usize> = [first, 1 - first].into_iter().chain(witness).collect();
+        cut_at_once(&all, trial)?;
+        return Ok(witness.into_iter().chain(nodes).collect());
+    }
+    let begun = Instant::now();
+    cut_at_once(&[first], trial)?;
+    thread::sleep(other.after.saturating_sub(begun.elapsed()));
+    cut_at_once(&[1 - first], trial)?;
+    Ok(nodes)
+}
+
+fn cut_at_once(machines: &[usize], trial: &mut Trial<'_>) -> Result<()> {
+    for machine in machines {
+        trial.say("loses power", *machine);
+        trial.pair.cluster.lose_power(*machine)?;
+    }
+    machines.iter().try_for_each(|machine| trial.pair.cluster.power_off(*machine))
+}
+
+/// Gives power back to the machines in this order, to the last one after a delay of `later`.
+fn come_back(machines: &[usize], later: Duration, trial: &mut Trial<'_>) -> Result<()> {
+    for (index, machine) in machines.iter().enumerate() {
+        if index > 0 && index + 1 == machines.len() {
+            thread::sleep(later);
+        }
+        trial.say("has power again", *machine);
+        trial.pair.cluster.revive(*machine)?;
+    }
+    Ok(())
+}
+
+/// Cuts the secondary's power, writes [`BULK_BYTES`] on the primary, brings the secondary back, and
+/// returns as soon as it copies them.
+fn begin_resynchronisation(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<(), TrialError> {
+    trial.say("loses power for a while", 1);
+    trial.pair.cluster.power_off(1)?;
+    trial.pair.wait_for(0, State::Alone, LIMIT).map_err(TrialError::Stuck)?;
+    let bulk = trial.data.join("bulk");
+    trial.pair.cluster.lab().machine(0).enter(|| fs::write(&bulk, noise(plan.seed)))?;
+    trial.pair.cluster.revive(1)?;
+    let begun = Instant::now();
+    let copies = |trial: &Trial<'_>| {
+        let progress = trial.pair.status(1).and_then(|status| status.resync);
+        progress.is_some_and(|progress| progress.bytes_copied > 0)
+    };
+    while !copies(trial) {
+        if begun.elapsed() > LIMIT {
+            return Err(TrialError::Stuck(anyhow!("node2 is not resynchronised")));
+        }
+        thread::sleep(POLL);
+    }
+    trial.say("is being resynchronised", 1);
+    Ok(())
+}
+
+/// Pseudo-random contents of [`BULK_BYTES`], different for each seed.
+fn noise(seed: u64) -> Vec<u8> {
+    let mut rng = Rng::new(seed);
+    (0..BULK_BYTES / 8).flat_map(|_| rng.next_u64().to_le_bytes()).collect()
+}

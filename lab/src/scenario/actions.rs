@@ -1,0 +1,386 @@
+//! Performs the steps of a plan on real machines, and counts what they hit.
+
+use std::{fs, io::Write, time::Duration};
+
+use anyhow::Result;
+use havre_core::effect::ModuleOrder;
+use havre_runtime::api::client::ClientError;
+use havre_sim::{
+    disk::PowerCutResult,
+    fact::Fact,
+    net::{HostId, LinkConditions},
+    plan::{PlanAction, ScriptFault, ScriptKind, Selector},
+};
+
+use super::ScenarioRun;
+use crate::machines::firewall::{FrameCounts, LinkFaults, MachineLink};
+
+/// Pause between two checks whether a module has stopped.
+const STOPPED_LOOK: Duration = Duration::from_millis(500);
+
+/// Something to be done at a given time.
+#[derive(Debug, Clone)]
+pub(super) enum DueAction {
+    /// A step fires.
+    Step(usize),
+    /// Power returns, or a dead daemon is started.
+    Return(HostId),
+    /// A dead daemon is started, if its machine has power.
+    StartDaemon(HostId),
+    /// A machine whose processes were stopped goes on. Belongs to the last pause: a new one
+    /// replaces it.
+    Thaw(HostId),
+    /// Losses on these links end.
+    Lossless(Vec<MachineLink>),
+    /// An administrator starts a module that was stopped.
+    StartIfStopped(HostId),
+}
+
+/// How to count what a step has hit. A step that hit nothing has tested nothing.
+#[derive(Debug, Clone)]
+pub(super) enum HitCounter {
+    /// Counted when the step was performed.
+    Fixed(u64),
+    /// Frames dropped on these links, beyond the count before the step.
+    Dropped(Vec<MachineLink>, u64),
+    /// Frames seen on these links, beyond the count before the step.
+    Seen(Vec<MachineLink>, u64),
+    /// Scripts on these hosts that hung or failed on demand, beyond the count before the step.
+    Scripts(Vec<HostId>, u64),
+}
+
+impl ScenarioRun<'_> {
+    pub(super) fn perform(&mut self, due: DueAction) -> Result<()> {
+        match due {
+            DueAction::Step(index) => self.perform_step(index),
+            DueAction::Return(host) => self.power_on(host).map(drop),
+            DueAction::StartDaemon(host) => {
+                if self.stage.has_power(host) {
+                    self.power_on(host)?;
+                }
+                Ok(())
+            }
+            DueAction::Thaw(host) => self.thaw(host).map(drop),
+            DueAction::Lossless(links) => self.lose(&links, self.plan.setup.weather.loss_ppm),
+            DueAction::StartIfStopped(host) => {
+                let status = self.stage.status(host);
+                if status.is_some_and(|s| s.state == havre_core::status::State::Stop) {
+                    self.order(host, ModuleOrder::Start)?;
+                } else if !self.settled {
+                    // A stop may still be under way.
+                    self.due.push((self.now() + STOPPED_LOOK, DueAction::StartIfStopped(host)));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Performs a step that does not wait for conditions.
+    pub(super) fn act(&mut self, index: usize, action: &PlanAction) -> Result<HitCounter> {
+        match action {
+            PlanAction::Cut { from, to, both, net } => {
+                let pairs = self.pairs(*from, *to, *both);
+                self.cut(index, &pairs, *net)
+            }
+            PlanAction::Heal { from, to } => {
+                let links = self.links(&self.pairs(*from, *to, true), None);
+                self.firewall.cut(self.stage.cluster.lab(), &links, false)?;
+                Ok(HitCounter::Fixed(1))
+            }
+            PlanAction::HealAll => {
+                self.firewall.heal(self.stage.cluster.lab())?;
+                Ok(HitCounter::Fixed(1))
+            }
+            PlanAction::Isolate(who) => {
+                let inside = self.hosts(*who, &[]);
+                let everybody = self.plan.setup.everybody();
+                let outside = everybody.into_iter().filter(|host| !inside.contains(host));
+                let pairs: Vec<_> = outside
+                    .flat_map(|out| {
+                        inside.iter().flat_map(move |within| [(out, *within), (*within, out)])
+                    })
+                    .collect();
+                self.cut(index, &pairs, None)
+            }
+            PlanAction::PowerCut { who, in_write, back_after } => {
+                if *in_write {
+                    self.skip(index, "nobody knows when the disk writes (the power is cut now)");
+                }
+                self.each(*who, *back_after, DueAction::Return, Self::power_off)
+            }
+            PlanAction::PowerOn(who) => self.each(*who, None, DueAction::Return, Self::power_on),
+            PlanAction::Crash { who, back_after } => {
+                self.each(*who, *back_after, DueAction::StartDaemon, Self::crash)
+            }
+            PlanAction::Pause { who, span } => {
+                self.each(*who, None, DueAction::Thaw, |run, host| run.pause(host, *span))
+            }
+            PlanAction::Resume(who) => self.each(*who, None, DueAction::Thaw, Self::thaw),
+            action => self.act_more(index, action),
+        }
+    }
+
+    fn act_more(&mut self, index: usize, action: &PlanAction) -> Result<HitCounter> {
+        match action {
+            PlanAction::Slow { .. } => self.skip(index, "processors are as fast as they are"),
+            PlanAction::Drift { .. } => self.skip(index, "all machines have one clock"),
+            PlanAction::Disk { .. } => {
+                self.skip(index, "disks of this machine do not fail on demand")
+            }
+            PlanAction::Weather { from, to, weather, net, span } => {
+                let links = self.links(&self.pairs(*from, *to, true), *net);
+                return self.weather(index, links, weather, *span);
+            }
+            PlanAction::Script { who, kind, fault, times } => {
+                let hosts = self.hosts(*who, &[]);
+                let nodes = self.stage.nodes();
+                let hosts: Vec<HostId> = hosts.into_iter().filter(|h| nodes.contains(h)).collect();
+                let before = self.scripts_hit(&hosts);
+                for host in &hosts {
+                    self.spoil(*host, *kind, *fault, *times)?;
+                }
+                return Ok(HitCounter::Scripts(hosts, before));
+            }
+            PlanAction::Order { who, order } => {
+                return self
+                    .each(*who, None, DueAction::Return, |run, host| run.order(host, *order));
+            }
+            PlanAction::Check { who, what, to } => {
+                return self.change_subject(index, *who, (what, *to));
+            }
+            PlanAction::Ask { who, what } => return self.ask(*who, what),
+            PlanAction::OrderBy { who, order } => return self.order_by(*who, *order),
+            PlanAction::Write(who) => {
+                let hosts = self.hosts(*who, &[]);
+                for host in hosts.into_iter().filter(|host| HostId::DATA.contains(host)) {
+                    self.wrote.insert(host, self.stage.write(host));
+                }
+            }
+            PlanAction::Load(on) => self.switch_load(*on)?,
+            PlanAction::Calm => self.calm()?,
+            PlanAction::Settled => self.settled = true,
+            PlanAction::Expect { .. } | PlanAction::Hold { .. } | PlanAction::End => {}
+            _ => self.skip(index, "this laboratory does not know the step"),
+        }
+        Ok(HitCounter::Fixed(1))
+    }
+
+    /// Does something to each selected machine and schedules its undoing; counts the machines that
+    /// it changed.
+    fn each(
+        &mut self,
+        who: Selector,
+        undo_after: Option<Duration>,
+        undo: impl Fn(HostId) -> DueAction,
+        what: impl Fn(&mut Self, HostId) -> Result<bool>,
+    ) -> Result<HitCounter> {
+        let mut hits = 0;
+        for host in self.hosts(who, &[]) {
+            if self.stage.machine(host).is_none() || host == HostId::R || host == HostId::C {
+                continue;
+            }
+            hits += u64::from(what(self, host)?);
+            if let Some(span) = undo_after {
+                self.due.push((self.now() + span, undo(host)));
+            }
+        }
+        Ok(HitCounter::Fixed(hits))
+    }
+
+    fn power_off(&mut self, host: HostId) -> Result<bool> {
+        let hit = self.stage.power_off(host)?;
+        if hit {
+            self.fact(&Fact::PoweredOff(host, PowerCutResult::default()));
+        }
+        Ok(hit)
+    }
+
+    fn power_on(&mut self, host: HostId) -> Result<bool> {
+        let hit = self.stage.power_on(host)?;
+        if hit {
+            self.fact(&Fact::Started(host));
+        }
+        Ok(hit)
+    }
+
+    fn crash(&mut self, host: HostId) -> Result<bool> {
+        let hit = self.stage.crash(host)?;
+        if hit {
+            self.fact(&Fact::Crashed(host));
+        }
+        Ok(hit)
+    }
+
+    fn pause(&mut self, host: HostId, span: Option<Duration>) -> Result<bool> {
+        let hit = self.stage.freeze(host, true)?;
+        if hit {
+            self.due.retain(|(_, due)| !matches!(due, DueAction::Thaw(other) if *other == host));
+            self.due.extend(span.map(|span| (self.now() + span, DueAction::Thaw(host))));
+            self.fact(&Fact::Paused(host));
+        }
+        Ok(hit)
+    }
+
+    fn thaw(&mut self, host: HostId) -> Result<bool> {
+        let hit = self.stage.freeze(host, false)?;
+        if hit {
+            self.fact(&Fact::Resumed(host));
+        }
+        Ok(hit)
+    }
+
+    /// Gives an order; false if no daemon runs there that could receive it.
+    fn order(&mut self, host: HostId, order: ModuleOrder) -> Result<bool> {
+        let machine = self.stage.node(host);
+        if !self.stage.cluster.runs(machine) || self.stage.is_frozen(host) {
+            return Ok(false);
+        }
+        self.fact(&Fact::Ordered(host, order));
+        let asked = self.stage.cluster.order(machine, self.stage.module, order);
+        let refusal = asked.err().and_then(|error| match error.downcast::<ClientError>() {
+            Ok(ClientError::Refused(reason)) => Some(reason),
+            _ => None,
+        });
+        self.refused.insert(host, refusal.is_some());
+        if let Some(reason) = refusal {
+            self.fact(&Fact::Refused(host, reason));
+        }
+        Ok(true)
+    }
+
+    /// Every link between these hosts, on one network or all.
+    fn links(&self, pairs: &[(HostId, HostId)], net: Option<u8>) -> Vec<MachineLink> {
+        let mut links = Vec::new();
+        for (from, to) in pairs {
+            let (Some(from), Some(to)) = (self.stage.machine(*from), self.stage.machine(*to))
+            else {
+                continue;
+            };
+            let networks = (0..self.stage.networks).filter(|n| net.is_none_or(|net| net == *n));
+            links.extend(networks.map(|network| MachineLink { network, from, to }));
+        }
+        links
+    }
+
+    fn cut(
+        &mut self,
+        index: usize,
+        pairs: &[(HostId, HostId)],
+        net: Option<u8>,
+    ) -> Result<HitCounter> {
+        if !LinkFaults::is_possible() {
+            self.skip(index, "there is no program nft (package nftables)");
+            return Ok(HitCounter::Fixed(1));
+        }
+        let links = self.links(pairs, net);
+        let before = self.firewall.hits(self.stage.cluster.lab(), &links)?.dropped;
+        self.firewall.cut(self.stage.cluster.lab(), &links, true)?;
+        Ok(HitCounter::Dropped(links, before))
+    }
+
+    fn weather(
+        &mut self,
+        index: usize,
+        links: Vec<MachineLink>,
+        weather: &LinkConditions,
+        span: Option<Duration>,
+    ) -> Result<HitCounter> {
+        let usual = LinkConditions { loss_ppm: weather.loss_ppm, ..LinkConditions::default() };
+        if *weather != usual {
+            self.skip(index, "messages are delayed, doubled and reordered by simulation only");
+        }
+        if !LinkFaults::is_possible() {
+            self.skip(index, "there is no program nft (package nftables)");
+            return Ok(HitCounter::Fixed(1));
+        }
+        let before = self.firewall.hits(self.stage.cluster.lab(), &links)?.seen;
+        self.lose(&links, weather.loss_ppm)?;
+        if let Some(span) = span {
+            self.due.push((self.now() + span, DueAction::Lossless(links.clone())));
+        }
+        if weather.loss_ppm == 0 {
+            return Ok(HitCounter::Fixed(1));
+        }
+        Ok(HitCounter::Seen(links, before))
+    }
+
+    pub(super) fn lose(&mut self, links: &[MachineLink], ppm: u32) -> Result<()> {
+        Ok(self.firewall.lose(self.stage.cluster.lab(), links, ppm)?)
+    }
+
+    /// Links between all machines, for the setup's own losses.
+    pub(super) fn every_link(&self) -> Vec<MachineLink> {
+        self.links(&self.pairs(Selector::All, Selector::All, true), None)
+    }
+
+    fn spoil(&self, host: HostId, kind: ScriptKind, fault: ScriptFault, times: u32) -> Result<()> {
+        let kind = if kind == ScriptKind::Start { "start" } else { "stop" };
+        let word = if fault == ScriptFault::Hang { "hang\n" } else { "fail\n" };
+        let path = self.stage.user_var(host).join(format!("fault-{kind}"));
+        let mut file = fs::File::options().create(true).append(true).open(&path)?;
+        for _ in 0..times {
+            file.write_all(word.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn scripts_hit(&self, hosts: &[HostId]) -> u64 {
+        let hit = |host: &HostId| {
+            let file = self.stage.user_var(*host).join("faults-hit");
+            fs::read_to_string(file).map_or(0, |text| text.lines().count() as u64)
+        };
+        hosts.iter().map(hit).sum()
+    }
+
+    /// Every fault is over: networks heal, machines run, modules are started.
+    fn calm(&mut self) -> Result<()> {
+        self.calmed = true;
+        self.firewall.heal(self.stage.cluster.lab())?;
+        self.due.retain(|(_, due)| matches!(due, DueAction::Step(_)));
+        let links = self.every_link();
+        self.lose(&links, self.plan.setup.weather.loss_ppm)?;
+        for host in self.stage.daemons() {
+            self.thaw(host)?;
+            if self.stage.nodes().contains(&host) {
+                let files = self.stage.user_var(host);
+                for fault in ["fault-start", "fault-stop"] {
+                    // It exists only if a step made a script fail.
+                    let _ = fs::remove_file(files.join(fault));
+                }
+                // Scripts that hang wait for this file.
+                fs::write(files.join("release"), "")?;
+            }
+            self.power_on(host)?;
+        }
+        self.repair_subjects()?;
+        self.fact(&Fact::Calm);
+        let at = self.now() + Duration::from_secs(3);
+        self.due
+            .extend(self.stage.nodes().iter().map(|host| (at, DueAction::StartIfStopped(*host))));
+        Ok(())
+    }
+
+    /// The steps that hit nothing, or never fired.
+    pub(super) fn idle_steps(&self) -> Result<Vec<usize>> {
+        let mut idle = Vec::new();
+        for (index, probe) in self.probes.iter().enumerate() {
+            let hits = match probe {
+                None => 0,
+                Some(HitCounter::Fixed(hits)) => *hits,
+                Some(HitCounter::Dropped(links, before)) => self.hits(links)?.dropped - before,
+                Some(HitCounter::Seen(links, before)) => self.hits(links)?.seen - before,
+                Some(HitCounter::Scripts(hosts, before)) => {
+                    self.scripts_hit(hosts).saturating_sub(*before)
+                }
+            };
+            if hits == 0 {
+                idle.push(index);
+            }
+        }
+        Ok(idle)
+    }
+
+    fn hits(&self, links: &[MachineLink]) -> Result<FrameCounts> {
+        Ok(self.firewall.hits(self.stage.cluster.lab(), links)?)
+    }
+}

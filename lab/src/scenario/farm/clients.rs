@@ -1,0 +1,252 @@
+//! The clients of a scenario's farm: new ones come all the time, each tries until a node takes it,
+//! stays connected for a while, and asks now and then. One thread carries all of them.
+
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        mpsc,
+    },
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result};
+use havre_sim::{
+    chance::{Chance, DrawPurpose},
+    net::HostId,
+    time::micros,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpSocket, TcpStream},
+    time::{sleep, timeout},
+};
+
+use super::{PORT, ScenarioCluster};
+use crate::machines::farm::clients::add_addresses;
+
+/// Addresses from which clients come.
+const ADDRESSES: usize = 1_000;
+/// Clients that wait for a node at most; as in the simulator.
+const WAITING_MAX: usize = 64;
+/// How long a client waits before it tries again.
+const RETRY: Duration = Duration::from_millis(250);
+/// Pause between two requests on a connection.
+const PAUSE: Duration = Duration::from_millis(400);
+/// Shortest and longest connection, in microseconds; as in the simulator.
+const LASTS_US: (u64, u64) = (100_000, 12_000_000);
+const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: farm\r\n\r\n";
+
+/// What became of a client, with its number; an address is the client's own.
+#[derive(Debug)]
+pub(super) enum ClientNews {
+    /// The node of that name took it.
+    Taken(u32, String),
+    /// Its connection was refused.
+    Refused(u32, IpAddr),
+    /// It closed its connection as planned.
+    Ended(u32),
+    /// Its connection broke, and how.
+    Broken(u32, IpAddr, io::Error),
+}
+
+/// The running clients.
+#[derive(Debug)]
+pub(super) struct ScenarioClients {
+    common: Arc<ClientsState>,
+    news: mpsc::Receiver<ClientNews>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct ClientsState {
+    to: SocketAddr,
+    scale: f64,
+    on: AtomicBool,
+    ending: AtomicBool,
+    waiting: AtomicUsize,
+    answered: AtomicU64,
+    news: mpsc::Sender<ClientNews>,
+}
+
+impl ScenarioClients {
+    /// Prepares them; none comes before [`switch`](Self::switch).
+    pub(super) fn start(stage: &ScenarioCluster, every: Duration, scale: f64) -> Result<Self> {
+        let machine = stage.node(HostId::C);
+        let addresses = add_addresses(&stage.cluster, machine, ADDRESSES)?;
+        let place = stage.cluster.place(machine)?;
+        let (sender, news) = mpsc::channel();
+        let common = Arc::new(ClientsState {
+            to: (ScenarioCluster::virtual_address(), PORT).into(),
+            scale,
+            on: AtomicBool::new(false),
+            ending: AtomicBool::new(false),
+            waiting: AtomicUsize::new(0),
+            answered: AtomicU64::new(0),
+            news: sender,
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let here = Arc::clone(&common);
+        let every = micros(every.mul_f64(scale)).max(1_000);
+        let thread = std::thread::Builder::new().name("clients".to_owned()).spawn(move || {
+            place.move_in().expect("root may enter a namespace that it made");
+            runtime.block_on(come(&here, &addresses, every));
+        });
+        Ok(Self { common, news, thread: Some(thread.context("a thread for the clients")?) })
+    }
+
+    pub(super) fn switch(&self, on: bool) {
+        self.common.on.store(on, Ordering::Relaxed);
+    }
+
+    pub(super) fn answered(&self) -> u64 {
+        self.common.answered.load(Ordering::Relaxed)
+    }
+
+    /// News since the last call.
+    pub(super) fn news(&self) -> Vec<ClientNews> {
+        self.news.try_iter().collect()
+    }
+
+    /// Ends all clients and waits for their thread.
+    pub(super) fn stop(&mut self) {
+        self.common.ending.store(true, Ordering::Relaxed);
+        if let Some(thread) = self.thread.take()
+            && let Err(panic) = thread.join()
+        {
+            std::panic::resume_unwind(panic);
+        }
+    }
+}
+
+impl Drop for ScenarioClients {
+    fn drop(&mut self) {
+        self.common.ending.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Starts new clients, one in about `every` microseconds, until the run ends.
+async fn come(common: &Arc<ClientsState>, addresses: &[std::net::Ipv4Addr], every: u64) {
+    let chance = Chance::new(0, DrawPurpose::Load, 1);
+    let mut number: u32 = 0;
+    while !common.ending.load(Ordering::Relaxed) {
+        let turn = u64::from(number) * 4;
+        sleep(Duration::from_micros(chance.between(turn, every / 2, every * 3 / 2))).await;
+        if !common.on.load(Ordering::Relaxed)
+            || common.waiting.load(Ordering::Relaxed) >= WAITING_MAX
+        {
+            continue;
+        }
+        number += 1;
+        let which = chance.below(turn + 1, addresses.len() as u64) as usize;
+        let lasts = chance.between(turn + 2, LASTS_US.0, LASTS_US.1);
+        let client = ScenarioClient {
+            number,
+            from: addresses[which].into(),
+            lasts: Duration::from_micros(lasts).mul_f64(common.scale),
+            common: Arc::clone(common),
+        };
+        tokio::spawn(client.live());
+    }
+}
+
+struct ScenarioClient {
+    number: u32,
+    from: IpAddr,
+    lasts: Duration,
+    common: Arc<ClientsState>,
+}
+
+impl ScenarioClient {
+    async fn live(self) {
+        self.common.waiting.fetch_add(1, Ordering::Relaxed);
+        let (stream, node) = self.enter().await;
+        self.common.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.tell(ClientNews::Taken(self.number, node));
+        let stayed = self.stay(stream).await;
+        self.tell(match stayed {
+            Ok(()) => ClientNews::Ended(self.number),
+            Err(error) => ClientNews::Broken(self.number, self.from, error),
+        });
+    }
+
+    /// Tries until a node has answered.
+    async fn enter(&self) -> (TcpStream, String) {
+        let retry = RETRY.mul_f64(self.common.scale);
+        loop {
+            match timeout(retry, self.first_answer()).await {
+                Ok(Ok(entered)) => return entered,
+                Ok(Err(error)) => {
+                    if error.kind() == io::ErrorKind::ConnectionRefused {
+                        self.tell(ClientNews::Refused(self.number, self.from));
+                    }
+                    sleep(retry).await;
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    async fn first_answer(&self) -> io::Result<(TcpStream, String)> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind((self.from, 0).into())?;
+        let mut stream = socket.connect(self.common.to).await?;
+        stream.set_nodelay(true)?;
+        stream.write_all(REQUEST).await?;
+        let node = self.answer(&mut stream).await?;
+        Ok((stream, node))
+    }
+
+    /// Sends requests until the client's time is over; a late answer is waited for until then.
+    async fn stay(&self, mut stream: TcpStream) -> io::Result<()> {
+        let ends = Instant::now() + self.lasts;
+        let pause = PAUSE.mul_f64(self.common.scale);
+        loop {
+            let left = ends.saturating_duration_since(Instant::now());
+            // The server sends nothing unasked: if this read returns, the connection has ended.
+            if let Ok(end) = timeout(left.min(pause), stream.read(&mut [0; 16])).await {
+                return match end {
+                    Ok(_) => Err(io::ErrorKind::UnexpectedEof.into()),
+                    Err(error) => Err(error),
+                };
+            }
+            if Instant::now() >= ends {
+                return Ok(());
+            }
+            stream.write_all(REQUEST).await?;
+            let left = ends.saturating_duration_since(Instant::now());
+            match timeout(left, self.answer(&mut stream)).await {
+                Ok(answer) => answer.map(drop)?,
+                Err(_) => return Ok(()),
+            }
+        }
+    }
+
+    /// Reads one answer: the name of the node.
+    async fn answer(&self, stream: &mut TcpStream) -> io::Result<String> {
+        let (mut answer, mut buffer) = (Vec::new(), [0; 512]);
+        loop {
+            let count = stream.read(&mut buffer).await?;
+            if count == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            answer.extend_from_slice(&buffer[..count]);
+            let text = String::from_utf8_lossy(&answer);
+            // The body is one line.
+            if let Some((_, body)) = text.split_once("\r\n\r\n")
+                && let Some(name) = body.strip_suffix('\n')
+            {
+                self.common.answered.fetch_add(1, Ordering::Relaxed);
+                return Ok(name.to_owned());
+            }
+        }
+    }
+
+    fn tell(&self, news: ClientNews) {
+        // At the end of the run nobody receives it any more.
+        let _ = self.common.news.send(news);
+    }
+}

@@ -1,0 +1,155 @@
+//! What is judged on real machines: by the simulator's oracle from facts, and here from data.
+
+use std::time::Duration;
+
+use havre_core::{
+    effect::ModuleRecord,
+    event::{Event, EventKind},
+    members::BucketSet,
+    status::ModuleStatus,
+};
+use havre_sim::{
+    disk::Block,
+    expect::{Occurrence, Property},
+    fact::Fact,
+    net::HostId,
+    oracle::ObservedCluster,
+    plan::{RunPlan, Trigger},
+    time::SimTime,
+};
+
+use super::{ScenarioRun, farm::FarmObserver, stage::ScenarioCluster};
+use crate::copies::CopyListing;
+
+/// Properties that the oracle judges from facts of real machines.
+const BY_ORACLE: [Property; 2] = [Property::OnePrimary, Property::OneAddress];
+/// The same for a farm. No property of a farm needs to look inside the nodes.
+const BY_ORACLE_OF_FARM: [Property; 4] = [
+    Property::ClientsOnce,
+    Property::ConnectionsStay,
+    Property::OpenWhenReady,
+    Property::SharesWhole,
+];
+/// Properties that are judged from data, processes and steps.
+const HERE: [Property; 5] = [
+    Property::AckedSurvive,
+    Property::CopiesEqual,
+    Property::WaitsEnd,
+    Property::Expected,
+    Property::NoPanic,
+];
+
+/// The properties of this plan that the oracle judges.
+pub(super) fn by_oracle(plan: &RunPlan) -> Vec<Property> {
+    let known: &[Property] =
+        if plan.setup.farm.is_some() { &BY_ORACLE_OF_FARM } else { &BY_ORACLE };
+    plan.expect.judged().into_iter().filter(|p| known.contains(p)).collect()
+}
+
+/// The properties of this plan that only the simulator can judge.
+pub(super) fn not_judged(plan: &RunPlan) -> Vec<Property> {
+    if plan.setup.farm.is_some() {
+        return Vec::new();
+    }
+    let known = |p: &Property| BY_ORACLE.contains(p) || HERE.contains(p);
+    plan.expect.judged().into_iter().filter(|p| !known(p)).collect()
+}
+
+/// The trigger that a fact of a real machine sets off.
+pub(super) fn trigger(fact: &Fact) -> Option<Trigger> {
+    let Fact::News(_, Event { kind, .. }) = fact else { return fact.trigger() };
+    Some(match kind {
+        EventKind::ResyncStarted { target: true, .. } => Trigger::ResyncStarts,
+        EventKind::ResyncEnded { target: true, .. } => Trigger::ResyncEnds,
+        EventKind::ReplicationLost { .. } => Trigger::Solo,
+        EventKind::ScriptStarted { script } if script.starts_with("stop_prim") => {
+            Trigger::StopScript
+        }
+        _ => return fact.trigger(),
+    })
+}
+
+/// The situation that a fact shows to have occurred, beyond those that the oracle notes.
+pub(super) fn seen(fact: &Fact) -> Option<Occurrence> {
+    let Fact::News(_, Event { kind, .. }) = fact else { return None };
+    match kind {
+        EventKind::ResyncEnded { .. } => Some(Occurrence::Resync),
+        EventKind::ReplicationLost { .. } => Some(Occurrence::Solo),
+        _ => None,
+    }
+}
+
+/// The machines as the oracle may look at them. Blocks and records are the simulator's: no
+/// property that is judged here asks for them.
+pub(super) struct ObservedMachines<'a> {
+    pub(super) stage: &'a ScenarioCluster,
+    pub(super) farm: Option<&'a FarmObserver>,
+    pub(super) now: SimTime,
+}
+
+impl ObservedCluster for ObservedMachines<'_> {
+    fn content(&self, _host: HostId, _block: u64) -> Block {
+        Block::default()
+    }
+
+    fn is_live(&self, host: HostId) -> bool {
+        self.stage.is_live(host)
+    }
+
+    fn is_prompt(&self, host: HostId) -> bool {
+        self.stage.is_live(host)
+    }
+
+    fn module(&self, host: HostId) -> Option<ModuleStatus> {
+        self.stage.status(host)
+    }
+
+    fn record(&self, _host: HostId) -> Option<ModuleRecord> {
+        None
+    }
+
+    fn taken(&self, host: HostId) -> BucketSet {
+        self.farm.map_or(BucketSet::EMPTY, |farm| farm.taken(host))
+    }
+
+    fn joined_for(&self, one: HostId, other: HostId) -> Duration {
+        self.farm.map_or(Duration::ZERO, |farm| farm.joined_for(one, other, self.now))
+    }
+}
+
+/// The first difference between the replicated directories of the two nodes, in words.
+pub(super) fn copies_differ(stage: &ScenarioCluster) -> Option<String> {
+    let [a, b] = HostId::DATA
+        .map(|host| CopyListing::read(&stage.cluster.lab().machine(stage.node(host)).disk(0)));
+    match (a, b) {
+        (Ok(a), Ok(b)) => a.differences(&b).into_iter().next(),
+        (Err(error), _) | (_, Err(error)) => Some(error.to_string()),
+    }
+}
+
+impl ScenarioRun<'_> {
+    /// At the end of the run: reports acknowledged records that are lost, and copies in sync that
+    /// differ.
+    pub(super) fn judge_data(&mut self, now: SimTime) {
+        self.load.stop();
+        if self.farm.is_some() {
+            return self.judge_clients(now);
+        }
+        let judged = self.plan.expect.judged();
+        if judged.contains(&Property::AckedSurvive)
+            && self.load.acknowledged() > 0
+            && let Some(lost) = self.load.lost(&self.stage)
+            && !lost.is_empty()
+        {
+            let all = self.load.acknowledged();
+            let text = format!("{} of {all} acknowledged records are lost: {lost:?}", lost.len());
+            self.oracle.report(now, Property::AckedSurvive, text);
+        }
+        if self.settled
+            && judged.contains(&Property::CopiesEqual)
+            && let Some(text) = copies_differ(&self.stage).or_else(|| self.stage.verify())
+        {
+            self.oracle.report(now, Property::CopiesEqual, text);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! One case from the boot of its servers to their logs. It ends at its first failure: what follows
+//! would only show the consequences.
+
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail};
+use clap::ValueEnum;
+use havre_sim::results::TestOutcome;
+
+use super::{
+    TryArguments,
+    description::ClientKind,
+    faults::{self, StandardFault},
+    fitting::FittedModule,
+    site::{MACHINES, NODES, TriedSite},
+    table::{TriedCase, TriedStep},
+};
+use crate::machines::{directory::LaboratoryDirectory, servers::Servers};
+
+const START: &str = "start";
+/// Lines of each node's log in the report of a failure.
+const LOG_LINES: usize = 60;
+
+pub(super) fn case(module: &FittedModule, program: &Path, arguments: &TryArguments) -> TriedCase {
+    let mut case = TriedCase::begin(module);
+    let missing = module.case.missing(&arguments.root);
+    if !missing.is_empty() {
+        let why = format!("needs {}", missing.join(", "));
+        case.add(TriedStep::unplayed(START, TestOutcome::Skipped(why)));
+    } else if let Err(error) = on_servers(&mut case, module, program, arguments) {
+        case.add(TriedStep::unplayed("laboratory", TestOutcome::Broken(format!("{error:#}"))));
+    }
+    println!();
+    case
+}
+
+fn on_servers(
+    case: &mut TriedCase,
+    module: &FittedModule,
+    program: &Path,
+    arguments: &TryArguments,
+) -> Result<()> {
+    let directory = LaboratoryDirectory::create("try", false)?.with_sweeper()?;
+    let servers = Servers::boot(directory.path(), program, &MACHINES, &module.servers)?;
+    let mut site = TriedSite::new(servers, module, arguments.verbose)?;
+    case.add(TriedStep { gap: None, ..step(&mut site, START.to_owned(), TriedSite::install) });
+    case.version = site.version();
+    let all = StandardFault::value_variants();
+    for fault in if arguments.faults.is_empty() { all } else { &arguments.faults } {
+        play(case, &mut site, *fault);
+    }
+    if !case.has_failed() && !module.servers.data.is_empty() {
+        let verify =
+            step(&mut site, "verify the copies".to_owned(), |site| site.havre(0, "verify"));
+        case.add(TriedStep { gap: None, ..verify });
+    }
+    if let Some(folder) = &arguments.logs {
+        keep_logs(case, &mut site, &folder.join(&module.case.name))?;
+    } else if case.has_failed() {
+        keep_logs(case, &mut site, &LaboratoryDirectory::create("logs", true)?.keep())?;
+    }
+    if let Some(script) = &arguments.shell {
+        let doors = site.servers.doors();
+        println!("  the servers are up: {}/node1 COMMAND, also node2, witness", doors.display());
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::join_paths([doors].into_iter().chain(std::env::split_paths(&path)))?;
+        let status = Command::new("sh").args(["-c", script]).env("PATH", path).status()?;
+        if !status.success() {
+            case.add(TriedStep::unplayed("--shell", TestOutcome::Failed(status.to_string())));
+        }
+    }
+    Ok(())
+}
+
+fn play(case: &mut TriedCase, site: &mut TriedSite<'_>, fault: StandardFault) {
+    let after_failure = case.has_failed().then(|| "after a failure".to_owned());
+    if let Some(why) = after_failure.or_else(|| fault.excuse(site)) {
+        for (name, _) in fault.steps() {
+            case.add(TriedStep::unplayed(name, TestOutcome::Skipped(why.clone())));
+        }
+        return;
+    }
+    let victims = faults::victims(site, fault);
+    for &node in &victims {
+        for (name, act) in fault.steps() {
+            let place = (victims.len() > 1).then(|| format!(", {}", MACHINES[node]));
+            let name = format!("{name}{}", place.unwrap_or_default());
+            case.add(TriedStep { fault, ..step(site, name, |site| act(site, node)) });
+            if case.has_failed() {
+                return;
+            }
+        }
+    }
+}
+
+/// Does something to the site, then reads all data back.
+fn step<'m>(
+    site: &mut TriedSite<'m>,
+    name: String,
+    act: impl FnOnce(&mut TriedSite<'m>) -> Result<()>,
+) -> TriedStep {
+    site.tell(&name);
+    let (begun, before) = (Instant::now(), site.record().calls.acknowledged.len());
+    let (mut gap, mut lost) = (None::<Duration>, None);
+    let held = act(site).and_then(|()| {
+        gap = Some(site.record().calls.longest_gap(begun));
+        if site.module.client == ClientKind::Ask {
+            return Ok(());
+        }
+        let numbers = site.lost()?;
+        lost = Some(numbers.len());
+        if let (Some(first), Some(last)) = (numbers.first(), numbers.last()) {
+            bail!(
+                "acknowledged writes are lost: {} between number {first} and {last}\n\
+                 Does the application call fsync before it answers, are all its data in a \
+                 replicated directory, and does `client read` print one number a line?",
+                numbers.len()
+            );
+        }
+        Ok(())
+    });
+    TriedStep {
+        name,
+        fault: StandardFault::None,
+        outcome: held
+            .map_or_else(|e| TestOutcome::Failed(format!("{e:#}")), |()| TestOutcome::Passed),
+        took: begun.elapsed(),
+        served: site.record().calls.acknowledged.len() - before,
+        remarks: std::mem::take(&mut site.remarks),
+        gap,
+        lost,
+    }
+}
+
+fn keep_logs(case: &mut TriedCase, site: &mut TriedSite<'_>, folder: &Path) -> Result<()> {
+    fs::create_dir_all(folder)?;
+    let log = format!("havre log -m {} -A", site.module.name);
+    for node in NODES.into_iter().filter(|node| site.servers.group(*node).is_some()) {
+        let said = |command| site.servers.shell(node, command).unwrap_or_else(|e| format!("{e:#}"));
+        let (name, log) = (MACHINES[node], said(&log));
+        fs::write(folder.join(format!("{name}-module.log")), &log)?;
+        fs::write(folder.join(format!("{name}-system.log")), said("journalctl -o short-precise"))?;
+        let last = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES));
+        case.log.extend(last.map(|line| format!("{name} {line}\n")));
+    }
+    println!("  logs of the servers: {}", folder.display());
+    Ok(())
+}

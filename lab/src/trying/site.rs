@@ -1,0 +1,333 @@
+//! Two nodes and a witness with the module that is tried: installing it, and waiting for what must
+//! come. Each wait fails with what the servers and the client say instead.
+
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use havre_core::{
+    resource::{ResourceState, ResourceStatus},
+    status::{Phase, State},
+};
+use havre_runtime::{system::host::quoted, terminal};
+
+use super::{
+    client::{ClientCaller, ClientCommand, ClientRecord, RunningClient},
+    description::{CLIENT, PREPARE},
+    fitting::FittedModule,
+    watch::ProcessWatch,
+};
+use crate::machines::{
+    cluster::WITNESS_NAME,
+    servers::{SHARED, Servers, output_of, processes::ServerProcess},
+};
+
+pub(super) const MACHINES: [&str; 3] = ["node1", "node2", WITNESS_NAME];
+pub(super) const NODES: [usize; 2] = [0, 1];
+/// The client runs beside the witness, which no fault touches.
+const CLIENT_MACHINE: usize = 2;
+/// Calls in a row after which the service counts as there.
+const CALLS: usize = 10;
+/// After which a wait first says what it sees.
+const REMARK_PERIOD: Duration = Duration::from_secs(20);
+const VOLUME_SIZE: &str = "1G";
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(super) struct TriedSite<'m> {
+    // Before the servers, so that it ends first.
+    client: Option<RunningClient>,
+    pub(super) watch: ProcessWatch,
+    pub(super) servers: Servers,
+    pub(super) module: &'m FittedModule,
+    /// What is worth knowing about the present fault, and no failure.
+    pub(super) remarks: Vec<String>,
+    /// From when times are told; `None`: nothing is.
+    verbose: Option<Instant>,
+}
+
+impl<'m> TriedSite<'m> {
+    pub(super) fn new(
+        mut servers: Servers,
+        module: &'m FittedModule,
+        verbose: bool,
+    ) -> Result<Self> {
+        if module.is_farm() {
+            servers.lab_mut().carry_whole_frames()?;
+        }
+        servers.form_cluster()?;
+        module.package.write_into(&servers.shared().join(".module"))?;
+        let watch = ProcessWatch::start(module, servers.shared());
+        let verbose = verbose.then(Instant::now);
+        Ok(Self { client: None, watch, servers, module, remarks: Vec::new(), verbose })
+    }
+
+    pub(super) fn tell(&self, text: &str) {
+        let Some(begun) = self.verbose else { return };
+        for line in text.lines() {
+            println!("    {:6.1} {}", begun.elapsed().as_secs_f64(), terminal::line(line));
+        }
+    }
+
+    /// Does what an administrator does on the first day, then lets the client begin.
+    pub(super) fn install(&mut self) -> Result<()> {
+        let addresses = self.module.addresses();
+        if self.module.package.files.contains_key(PREPARE) {
+            for (node, turn) in NODES.into_iter().zip(["first", "second"]) {
+                let what = format!("{}# {PREPARE} {turn}", MACHINES[node]);
+                self.tell(&what);
+                let mut command = self.program(node, &[&in_module(PREPARE), turn])(addresses[0]);
+                self.tell(&output_of(&mut command).context(what)?);
+            }
+        }
+        self.havre(0, &format!("module install {SHARED}/.module"))?;
+        self.havre(0, "module config")?;
+        self.create_volumes()?;
+        let orders = if self.module.is_farm() { ["start", "start"] } else { ["prim", "second"] };
+        for (node, order) in NODES.into_iter().zip(orders) {
+            self.servers.flush(node)?;
+            self.havre(node, order)?;
+        }
+        self.until("the module does not start", |site| {
+            let stopped = NODES.into_iter().any(|node| site.state(node) == Some(State::Stop));
+            ensure!(
+                !stopped,
+                "the module does not start\n{}\n{}",
+                site.situation(),
+                site.last_words()
+            );
+            Ok(site.is_whole())
+        })?;
+        NODES.into_iter().for_each(|node| self.watch.follow(node, self.servers.group(node)));
+        let command = self.program(CLIENT_MACHINE, &[&in_module(CLIENT)]);
+        let folder = self.servers.lab().machine(CLIENT_MACHINE).directory().to_owned();
+        let kind = self.module.client;
+        self.client = Some(ClientCaller { command, kind, addresses, folder }.start());
+        self.is_served("the client is not served")?;
+        ensure!(
+            !self.processes(0).is_empty(),
+            "the client is served, but node1 runs no process of the application: correct \
+             `processes` in try/try.toml (names as `ps -e` shows them)"
+        );
+        let mut silent = Vec::new();
+        let heard = self.until("a checker says nothing", |site| {
+            silent.clear();
+            silent = site.silent_checkers()?;
+            Ok(silent.is_empty())
+        });
+        match heard {
+            Err(error) if !silent.is_empty() => bail!("{}: {error:#}", silent.join(", ")),
+            heard => heard,
+        }
+    }
+
+    /// Creates the block volumes that `prepare` has not brought.
+    fn create_volumes(&self) -> Result<()> {
+        let size = quoted(self.module.case.volume.as_deref().unwrap_or(VOLUME_SIZE));
+        for directory in self.module.volumes() {
+            if !self.servers.path(0, directory).join("disk.img").exists() {
+                let directory = quoted(&directory.to_string_lossy());
+                self.havre(0, &format!("volume create --size {size} {directory}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The checkers that have not found the application yet. One that finds fault with the sound
+    /// application is an error: it would stop the application some time later.
+    fn silent_checkers(&self) -> Result<Vec<String>> {
+        let nodes =
+            NODES.into_iter().filter_map(|node| self.servers.status(node, &self.module.name));
+        let checks = Vec::from_iter(nodes.map(|status| status.checks));
+        let all = || checks.iter().flat_map(|node| &node.resources);
+        let is_up = |name| all().any(|one| one.name == name && one.state == ResourceState::Up);
+        let of_application =
+            all().filter(|one| ["proc", "tcp", "custom"].contains(&one.name.class()));
+        if checks.iter().any(|node| node.guard.count > 0) {
+            let was_down = |one: &&ResourceStatus| {
+                one.history.iter().any(|change| change.state == ResourceState::Down)
+            };
+            let names =
+                Vec::from_iter(of_application.filter(was_down).map(|one| one.name.to_string()));
+            bail!("a checker fails without any fault ({}): correct it", names.join(", "));
+        }
+        // A custom checker that loops may speak only when something is wrong.
+        let speaking = of_application.filter(|one| one.name.class() != "custom");
+        let described = speaking.filter(|one| !is_up(one.name.clone())).map(|one| {
+            let name = one.name.to_string();
+            let mut idle = checks.iter().flat_map(|node| &node.never_enabled);
+            match idle.find(|idle| idle.resource == name) {
+                Some(idle) => format!("{name} (its class \"{}\" was never enabled)", idle.class),
+                None => name,
+            }
+        });
+        Ok(Vec::from_iter(described.collect::<BTreeSet<_>>()))
+    }
+
+    /// A program with the environment and the working directory of `try`.
+    fn program(&self, machine: usize, words: &[&str]) -> ClientCommand {
+        let door = self.servers.doors().join(MACHINES[machine]);
+        let mut all = vec![format!("--chdir={}", in_module("try")), format!("TRY_SHARED={SHARED}")];
+        all.push(format!("TRY_CASE={}", self.module.case.name));
+        all.extend(self.module.macros.iter().map(|(name, value)| format!("{name}={value}")));
+        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+        Box::new(move |address: IpAddr| -> Command {
+            let mut command = Servers::through(&door, "env");
+            command.args(&all).arg(format!("VIRTUAL_IP={address}")).args(&words);
+            command
+        })
+    }
+
+    pub(super) fn version(&self) -> Option<String> {
+        let command = self.program(0, &["sh", "-c", self.module.case.version.as_ref()?]);
+        let said = output_of(&mut command(self.module.addresses()[0])).ok()?;
+        Some(said.trim().lines().next()?.to_owned())
+    }
+
+    /// Gives a command about the module.
+    pub(super) fn havre(&self, node: usize, words: &str) -> Result<()> {
+        let command = format!("havre {words} -m {}", self.module.name);
+        self.tell(&format!("{}# {command}", MACHINES[node]));
+        self.tell(&self.servers.shell(node, &command)?);
+        Ok(())
+    }
+
+    pub(super) fn processes(&self, node: usize) -> Vec<ServerProcess> {
+        let group = self.servers.group(node);
+        group.map(|group| self.module.processes.within(group)).unwrap_or_default()
+    }
+
+    /// The state of a node that answers and is not on its way to another.
+    pub(super) fn state(&self, node: usize) -> Option<State> {
+        let status = self.servers.status(node, &self.module.name)?;
+        (status.phase != Phase::Transient).then_some(status.state)
+    }
+
+    fn is_whole(&self) -> bool {
+        use State::{Prim, Second, Up};
+        let states = NODES.map(|node| self.state(node).unwrap_or_default());
+        matches!(states, [Prim, Second] | [Second, Prim] | [Up, Up])
+    }
+
+    pub(super) fn record(&self) -> ClientRecord {
+        self.client.as_ref().map(|client| client.record().clone()).unwrap_or_default()
+    }
+
+    /// Waits for a condition as long as the case has patience; `otherwise`: what is wrong then.
+    pub(super) fn until(
+        &mut self,
+        otherwise: &str,
+        mut done: impl FnMut(&mut Self) -> Result<bool>,
+    ) -> Result<()> {
+        let (begun, patience) = (Instant::now(), self.module.patience);
+        let mut remark_at = REMARK_PERIOD;
+        loop {
+            let is_done = done(self)?;
+            if let Some(two) = self.watch.two_ran() {
+                bail!("{two}");
+            }
+            if is_done {
+                return Ok(());
+            }
+            let seconds = patience.as_secs();
+            ensure!(
+                begun.elapsed() < patience,
+                "{otherwise} within {seconds} s\n{}",
+                self.situation()
+            );
+            if begun.elapsed() > remark_at {
+                remark_at *= 2;
+                eprintln!("    waiting; {}", terminal::line(&self.situation().replace('\n', "; ")));
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Waits until calls that begin from now on succeed.
+    pub(super) fn is_served(&mut self, otherwise: &str) -> Result<()> {
+        let before = self.record().calls.last;
+        self.until(otherwise, |site| {
+            let calls = site.record().calls.acknowledged;
+            Ok(calls.iter().filter(|(number, _)| *number > before).count() >= CALLS)
+        })
+    }
+
+    /// Waits until both nodes are at work again and the client is served. A node that stays
+    /// stopped is started, as its operator would.
+    pub(super) fn recover(&mut self) -> Result<()> {
+        let mut busy = [Instant::now(); 2];
+        let rest = self.module.timeout + self.module.config.service.boot_delay;
+        self.until("the nodes are not both at work again", |site| {
+            for node in NODES {
+                let remark = format!("{} needed `havre start`", MACHINES[node]);
+                if site.state(node) != Some(State::Stop) {
+                    busy[node] = Instant::now();
+                } else if busy[node].elapsed() > rest {
+                    let again = site.remarks.contains(&remark);
+                    ensure!(
+                        !again,
+                        "{} does not start again\n{}",
+                        MACHINES[node],
+                        site.situation()
+                    );
+                    site.havre(node, "start")?;
+                    site.remarks.push(remark);
+                    busy[node] = Instant::now();
+                }
+            }
+            Ok(site.is_whole())
+        })?;
+        self.is_served("the service did not come back")
+    }
+
+    /// The acknowledged numbers that the application no longer has.
+    pub(super) fn lost(&self) -> Result<Vec<u64>> {
+        let record = self.record();
+        let seconds = self.module.patience.as_secs().to_string();
+        let read = self.program(CLIENT_MACHINE, &["timeout", &seconds, &in_module(CLIENT), "read"]);
+        let mut failure = anyhow!("no address");
+        for address in self.module.addresses().repeat(3) {
+            match output_of(&mut read(address)) {
+                Ok(numbers) => return Ok(record.lost(&numbers)),
+                Err(error) => failure = error,
+            }
+            std::thread::sleep(self.module.timeout / 2);
+        }
+        Err(failure.context("the data cannot be read: try/client read"))
+    }
+
+    /// What the module's services printed last on the first node.
+    fn last_words(&self) -> String {
+        let services = havre_runtime::system::guard::services_of(&self.module.config);
+        let said = services.iter().map(|service| {
+            let mut journal = self.servers.command(0, "journalctl");
+            journal.args(["-q", "-n", "8", "-o", "cat", "-u", service]);
+            output_of(&mut journal).unwrap_or_default()
+        });
+        said.collect()
+    }
+
+    /// What the nodes and the client said last.
+    pub(super) fn situation(&self) -> String {
+        let node = |node| {
+            let status = self.servers.status(node, &self.module.name);
+            let words = status.map_or("no answer".to_owned(), |status| {
+                let cause = status.failed_script.or(status.problem);
+                let cause = cause.unwrap_or_else(|| status.reason.to_string());
+                format!("{} {} ({cause})", status.state, status.phase)
+            });
+            format!("{}: {words}", MACHINES[node])
+        };
+        let complaint = Some(self.record().complaint).filter(|said| !said.is_empty());
+        let client = complaint.map(|said| format!("\nclient: {said}")).unwrap_or_default();
+        NODES.map(node).join("\n") + &client
+    }
+}
+
+fn in_module(path: &str) -> String {
+    format!("{SHARED}/.module/{path}")
+}

@@ -1,0 +1,188 @@
+//! What came of trying modules: a row for each fault as it ends, a summary in Markdown, and cases
+//! for a CI server.
+
+use std::{
+    fs, io,
+    os::unix::fs::{MetadataExt, chown},
+    path::Path,
+    time::Duration,
+};
+
+use havre_runtime::{packages::archive::CONFIGURATION, terminal};
+use havre_sim::results::{TestCase, TestOutcome};
+
+use super::{faults::StandardFault, fitting::FittedModule};
+
+const HEAD: &str = "| application | tested version | gap: power cut | kill | hang | swap | \
+    lost writes | result |\n|---|---|--:|--:|--:|--:|--:|---|\n";
+const GAPS: [StandardFault; 4] =
+    [StandardFault::PowerCut, StandardFault::Kill, StandardFault::Hang, StandardFault::Swap];
+const NOTHING: &str = "-";
+
+#[derive(Debug)]
+pub(super) struct TriedStep {
+    pub(super) name: String,
+    pub(super) fault: StandardFault,
+    pub(super) outcome: TestOutcome,
+    pub(super) took: Duration,
+    /// Longest time between two calls that succeeded.
+    pub(super) gap: Option<Duration>,
+    pub(super) served: usize,
+    /// Of all that was acknowledged since the start; `None`: not read.
+    pub(super) lost: Option<usize>,
+    pub(super) remarks: Vec<String>,
+}
+
+impl TriedStep {
+    pub(super) fn unplayed(name: &str, outcome: TestOutcome) -> Self {
+        let (name, fault, took) = (name.to_owned(), StandardFault::None, Duration::ZERO);
+        Self { name, fault, outcome, took, gap: None, served: 0, lost: None, remarks: Vec::new() }
+    }
+
+    const fn has_failed(&self) -> bool {
+        matches!(self.outcome, TestOutcome::Failed(_) | TestOutcome::Broken(_))
+    }
+
+    fn row(&self) -> String {
+        let result = match &self.outcome {
+            TestOutcome::Passed => [&["pass".to_owned()], &self.remarks[..]].concat().join("; "),
+            TestOutcome::Skipped(why) => format!("skipped: {why}"),
+            TestOutcome::Failed(why) | TestOutcome::Broken(why) => format!("FAILED\n{why}"),
+        };
+        let number = |n: Option<usize>| n.map_or(NOTHING.to_owned(), |n| n.to_string());
+        let served = number(Some(self.served).filter(|_| !self.took.is_zero()));
+        let result = terminal::lines(&result).replace('\n', "\n      ");
+        row([&self.name, &seconds(self.gap), &served, &number(self.lost), &result])
+    }
+}
+
+fn row([name, gap, served, lost, result]: [&str; 5]) -> String {
+    format!("  {name:<21}{gap:>8}{served:>8}{lost:>6}  {result}")
+}
+
+fn seconds(time: Option<Duration>) -> String {
+    time.map_or(NOTHING.to_owned(), |time| format!("{:.1} s", time.as_secs_f64()))
+}
+
+#[derive(Debug)]
+pub(super) struct TriedCase {
+    name: String,
+    application: String,
+    /// What a CI server points at.
+    file: String,
+    pub(super) version: Option<String>,
+    steps: Vec<TriedStep>,
+    /// The end of the nodes' logs.
+    pub(super) log: String,
+}
+
+impl TriedCase {
+    /// Prints the head of its table.
+    pub(super) fn begin(module: &FittedModule) -> Self {
+        let name = module.case.name.clone();
+        let application = module.case.application.clone().unwrap_or_else(|| name.clone());
+        let timeout = seconds(Some(module.timeout));
+        println!("{name}: two nodes and a witness, heartbeat time-out {timeout}");
+        println!("{}", row(["fault", "gap", "served", "lost", "result"]));
+        let path = &module.path;
+        let file = if path.is_dir() { path.join(CONFIGURATION) } else { path.clone() };
+        let file = file.display().to_string();
+        Self { name, application, file, version: None, steps: Vec::new(), log: String::new() }
+    }
+
+    /// Prints its row.
+    pub(super) fn add(&mut self, step: TriedStep) {
+        println!("{}", step.row());
+        self.steps.push(step);
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.steps.iter().any(TriedStep::has_failed)
+    }
+
+    /// The first failure, or else the start.
+    fn deciding(&self) -> &TriedStep {
+        self.steps.iter().find(|step| step.has_failed()).unwrap_or(&self.steps[0])
+    }
+
+    pub(super) fn outcome(&self) -> &TestOutcome {
+        &self.deciding().outcome
+    }
+
+    pub(super) fn results(&self) -> impl Iterator<Item = TestCase> {
+        self.steps.iter().map(|step| TestCase {
+            suite: self.name.clone(),
+            name: step.name.clone(),
+            file: Some(self.file.clone()),
+            line: None,
+            took: step.took,
+            outcome: step.outcome.clone(),
+            output: match step.gap {
+                _ if step.has_failed() => self.log.clone(),
+                Some(_) => format!("gap {}, {} calls served", seconds(step.gap), step.served),
+                None => String::new(),
+            },
+        })
+    }
+
+    fn summary(&self) -> String {
+        let version = self.version.clone().unwrap_or(NOTHING.to_owned());
+        let mut cells = vec![self.application.clone(), version];
+        cells.extend(GAPS.map(|fault| {
+            seconds(self.steps.iter().filter(|s| s.fault == fault).filter_map(|s| s.gap).max())
+        }));
+        let read = self.steps.iter().filter(|step| step.lost.is_some());
+        let served: usize = read.clone().map(|step| step.served).sum();
+        let lost = read.filter_map(|step| step.lost).max();
+        cells.push(lost.map_or(NOTHING.to_owned(), |lost| format!("{lost} of {served}")));
+        cells.push(match self.outcome() {
+            TestOutcome::Passed => "pass".to_owned(),
+            TestOutcome::Skipped(why) => format!("not tried: {why}"),
+            _ => format!("FAILED: {}", self.deciding().name),
+        });
+        let cell = |text: &String| terminal::line(text).replace('|', "\\|").replace('<', "\\<");
+        format!("| {} |\n", cells.iter().map(cell).collect::<Vec<_>>().join(" | "))
+    }
+}
+
+pub(super) fn summary(cases: &[TriedCase]) -> String {
+    HEAD.to_owned() + &cases.iter().map(TriedCase::summary).collect::<String>()
+}
+
+/// Puts a summary in the place of the one that a file has, or at its end.
+pub(super) fn put(file: &Path, summary: &str) -> io::Result<()> {
+    let file = file.canonicalize()?;
+    if !file.is_file() {
+        return fs::write(file, summary);
+    }
+    // Beside it first: a full disk must not cost the rest of the page.
+    let new = file.with_added_extension("new");
+    fs::write(&new, with_summary(&fs::read_to_string(&file)?, summary))?;
+    let old = fs::metadata(&file)?;
+    fs::set_permissions(&new, old.permissions())?;
+    // The command runs as root; the page stays its author's.
+    chown(&new, Some(old.uid()), Some(old.gid()))?;
+    fs::File::open(&new)?.sync_all()?;
+    fs::rename(new, file)
+}
+
+fn with_summary(page: &str, summary: &str) -> String {
+    let Some(start) = HEAD.lines().next().and_then(|head| page.find(head)) else {
+        return format!("{page}{}{summary}", if page.is_empty() { "" } else { "\n" });
+    };
+    let rest = page[start..].split_inclusive('\n').skip_while(|line| line.starts_with('|'));
+    format!("{}{summary}{}", &page[..start], rest.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_takes_the_place_of_the_last_one_and_of_nothing_else() {
+        let page = |row| format!("| a |\n\n{HEAD}{row}\ntext\n| b |\n");
+        let new = format!("{HEAD}| new |\n");
+        assert_eq!(with_summary(&page("| old |\n| older |\n"), &new), page("| new |\n"));
+        assert_eq!(with_summary("text\n", &new), format!("text\n\n{new}"));
+    }
+}

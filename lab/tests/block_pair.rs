@@ -1,0 +1,200 @@
+//! A whole disk on two daemons, whose machines lose power with what their disks have not written.
+//!
+//! `HAVRE_ROUNDS=25` makes four times that many power cuts in each test.
+
+use std::{fs, path::PathBuf, thread, time::Duration};
+
+use havre_core::status::State;
+use havre_lab::machines::cluster::{Cluster, ClusterSpec, ModuleSpec};
+use havre_runtime::{
+    iscsi::IscsiInitiator,
+    volume::block::{BlockSettings, DiskAccess, HEADER_BYTES},
+};
+
+use crate::{
+    block_support::BlockLedger,
+    fs_support::wait_for,
+    need,
+    support::{program, rounds},
+};
+
+const MODULE: &str = "guest";
+const LIMIT: Duration = Duration::from_secs(120);
+
+struct DiskSite {
+    cluster: Cluster,
+    data: PathBuf,
+    _directory: tempfile::TempDir,
+}
+
+impl DiskSite {
+    /// By the commands of docs/user/disks.md.
+    fn start(contract: &str, timeout_ms: u32) -> Self {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let [system, data] = ["system", "data"].map(|name| directory.path().join(name));
+        let userconfig = format!(
+            r#"<safe><service mode="mirror" boot="auto">
+            <heart pulse="100" timeout="{timeout_ms}"><heartbeat name="net0"/></heart>
+            <rfs type="block" async="{contract}"><replicated dir="{}"/></rfs></service></safe>"#,
+            data.display()
+        );
+        let spec = ClusterSpec {
+            nodes: vec!["node1".into(), "node2".into()],
+            witness: true,
+            networks: 1,
+            own_directories: vec![system.clone(), data.clone()],
+            modules: vec![ModuleSpec { name: MODULE.into(), userconfig, scripts: Vec::new() }],
+            ..ClusterSpec::default()
+        };
+        spec.own_directories.iter().try_for_each(fs::create_dir).expect("mount points");
+        let cluster = Cluster::prepare(directory.path(), program(), spec, Some(system));
+        let mut site = Self { cluster: cluster.expect("machines"), data, _directory: directory };
+        site.cluster.install().expect("a cluster");
+        (0..3).try_for_each(|machine| site.cluster.start(machine)).expect("daemons");
+        site.havre(0, "volume create --size 32M");
+        (0..2).for_each(|node| site.reaches(node, &[State::Stop]));
+        site.havre(0, "prim");
+        site.havre(1, "second");
+        site
+    }
+
+    fn try_havre(&self, node: usize, words: &str) -> Result<String, String> {
+        let words = Vec::from_iter(words.split(' ').chain(["-m", MODULE]));
+        self.cluster.havre(node, &words).map_err(|error| format!("{error:#}"))
+    }
+
+    #[track_caller]
+    fn havre(&self, node: usize, words: &str) -> String {
+        self.try_havre(node, words).expect("the command succeeds")
+    }
+
+    #[track_caller]
+    fn refuses(&self, node: usize, words: &str, why: &str) {
+        let said = self.try_havre(node, words);
+        assert!(said.as_ref().is_err_and(|text| text.contains(why)), "{said:?}");
+    }
+
+    #[track_caller]
+    fn reaches(&self, node: usize, states: &[State]) {
+        let status = || self.cluster.status(node, MODULE);
+        wait_for("a state", || status().is_some_and(|status| states.contains(&status.state)));
+    }
+
+    fn primary(&self) -> usize {
+        self.cluster.wait_until_whole(MODULE, LIMIT).expect("both nodes are at work")
+    }
+
+    fn disk(&self, node: usize) -> IscsiInitiator {
+        let notes = BlockSettings::notes_of(&self.cluster.state_dir(node), MODULE);
+        let access = DiskAccess::read(&notes).expect("readable").expect("the disk is served");
+        let machine = self.cluster.lab().machine(node);
+        machine.in_network(|| IscsiInitiator::connect(&access, 0)).expect("a login")
+    }
+
+    fn stop_and_compare(&self) {
+        self.havre(self.primary(), "-H * stop");
+        let [one, other] = [0, 1].map(|node| {
+            self.reaches(node, &[State::Stop]);
+            let folder = self.cluster.lab().machine(node).seen_from_outside(&self.data);
+            folder.and_then(|folder| fs::read(folder.join("disk.img"))).expect("an image")
+        });
+        assert!(
+            one[HEADER_BYTES as usize..] == other[HEADER_BYTES as usize..],
+            "the copies differ"
+        );
+    }
+}
+
+/// In turn: the primary; both; the secondary and later the primary; the primary after a return.
+fn survive_power_cuts(contract: &str) {
+    need::root();
+    let (mut site, ledger) = (DiskSite::start(contract, 1500), BlockLedger::default());
+    for round in 0..4 * rounds() {
+        let primary = site.primary();
+        let (other, mut disk) = (1 - primary, site.disk(primary));
+        ledger.check(&mut disk);
+        thread::scope(|scope| {
+            scope.spawn(|| ledger.write(disk));
+            ledger.wait_for_more(50);
+            match round % 4 {
+                1 => site.cluster.lose_power(other).expect("a power cut"),
+                2 | 3 => {
+                    site.cluster.power_off(other).expect("a power cut");
+                    ledger.wait_for_more(50);
+                }
+                _ => {}
+            }
+            if round % 4 == 3 {
+                site.cluster.revive(other).expect("it returns");
+                site.primary();
+                ledger.wait_for_more(200);
+            }
+            site.cluster.power_off(primary).expect("a power cut");
+        });
+        if round % 4 == 1 {
+            site.cluster.power_off(other).expect("its processes end");
+        }
+        if let 1 | 2 = round % 4 {
+            site.cluster.revive(other).expect("it returns");
+        } else {
+            site.cluster.wait_for(other, MODULE, &[State::Alone], LIMIT).expect("a takeover");
+            ledger.check(&mut site.disk(other));
+        }
+        site.cluster.revive(primary).expect("it returns");
+    }
+    ledger.check(&mut site.disk(site.primary()));
+    site.stop_and_compare();
+    println!(
+        "{contract}: {} rounds, {} acknowledged, none lost",
+        4 * rounds(),
+        ledger.acknowledged()
+    );
+}
+
+#[test]
+fn power_cuts_lose_no_acknowledged_block_under_async_second() {
+    survive_power_cuts("second");
+}
+
+#[test]
+fn power_cuts_lose_no_acknowledged_block_under_async_none() {
+    survive_power_cuts("none");
+}
+
+#[test]
+fn a_disk_outlives_its_daemon_is_swapped_and_grows() {
+    need::root();
+    let (mut site, ledger) = (DiskSite::start("second", 10_000), BlockLedger::default());
+    let url = site.havre(site.primary(), "volume url");
+    site.refuses(1, "volume url", "only the primary");
+    site.refuses(0, "volume grow --size 1G", "is in use");
+    thread::scope(|scope| {
+        let disk = site.disk(0);
+        scope.spawn(|| ledger.write(disk));
+        ledger.wait_for_more(50);
+        site.cluster.kill_daemon(0).and_then(|()| site.cluster.start(0)).expect("a restart");
+    });
+    assert_eq!(site.havre(site.primary(), "volume url"), url, "initiators can log in again");
+    site.havre(0, "swap");
+    site.reaches(1, &[State::Prim]);
+    assert_ne!(site.havre(1, "volume url"), url);
+    ledger.check(&mut site.disk(1));
+    let folder = site.cluster.lab().machine(0).seen_from_outside(&site.data).expect("it is on");
+    fs::remove_file(folder.join("disk.img")).expect("the secondary's image");
+    wait_for("a new copy", || folder.join("disk.img").exists());
+
+    site.stop_and_compare();
+    site.refuses(1, "volume create --size 1G", "already");
+    site.refuses(1, "volume grow --size 16M", "never cut");
+    site.havre(1, "volume grow --size 48M");
+    site.havre(0, "volume grow --size 48M");
+    site.havre(0, "-H * start");
+    assert_eq!(site.disk(site.primary()).size(), 48 << 20);
+    site.stop_and_compare();
+
+    let mut unmount = std::process::Command::new("umount");
+    let unmounted = site.cluster.spawn(0, unmount.arg(&site.data)).and_then(|mut it| it.wait());
+    assert!(unmounted.is_ok_and(|status| status.success()));
+    site.havre(0, "start");
+    wait_for("the remedy", || site.havre(0, "log").contains("mount that file system"));
+}

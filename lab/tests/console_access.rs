@@ -1,0 +1,294 @@
+//! Who gets into the console: sessions, roles, forged orders, certificates, and a crowded port.
+
+use std::{
+    fs,
+    io::Read,
+    net::TcpStream,
+    process::{Command, Stdio},
+    thread::sleep,
+    time::Duration,
+};
+
+use havre_core::{effect::ModuleOrder, status::State};
+use havre_runtime::node::daemon::CONSOLE_PORT_DEFAULT;
+use serde_json::json;
+
+use crate::{
+    console_support::{Browser, ConsoleSite, LIMIT, Tab, add_account, comes_true},
+    need,
+};
+
+const MOVE: &str = "/modules/demo/actions/move";
+const SWAP: &str = "/api/v1/cluster/modules/demo/orders/swap";
+
+#[track_caller]
+fn havre(site: &ConsoleSite, node: usize, line: &str) -> String {
+    site.pair.cluster.havre(node, &Vec::from_iter(line.split(' '))).expect("the command works")
+}
+
+/// Head and body of the answer to a program in the laboratory's network.
+fn curl(site: &ConsoleSite, url: &str, options: &[&str]) -> String {
+    let mut curl = Command::new("curl");
+    curl.args(["-sik", "--noproxy", "*", "--max-time", "60", url]).args(options);
+    let done = site.pair.cluster.lab().as_client(|| curl.output()).expect("curl runs");
+    String::from_utf8_lossy(&done.stdout).into_owned()
+}
+
+#[track_caller]
+fn assert_answer(answer: &str, status: u16, words: &str) {
+    assert!(
+        answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(words),
+        "{answer}"
+    );
+}
+
+/// The headers with which this page of the first node gives an order.
+fn order_headers(site: &ConsoleSite, page: &Tab) -> [String; 4] {
+    let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
+    let cookie = &page.call("Network.getCookies", json!({}))["cookies"][0];
+    assert_eq!((&cookie["httpOnly"], &cookie["sameSite"]), (&json!(true), &json!("Strict")));
+    [
+        format!("-Hcookie: {}={}", text(&cookie["name"]), text(&cookie["value"])),
+        format!("-Horigin: {}", site.url(0, "")),
+        format!("-Hhavre-token: {}", text(&page.eval("one('#age').dataset.token"))),
+        "-Hhavre-once: 1".to_owned(),
+    ]
+}
+
+fn type_new_password(page: &Tab, password: &str) {
+    page.fill("#content [name=password]", password);
+    page.fill("[name=again]", password);
+    page.press("Enter");
+}
+
+/// Promises 16, 17.
+#[test]
+fn people_may_do_what_their_role_allows_and_forged_orders_do_nothing() {
+    need::programs(&["curl"]);
+    let site = ConsoleSite::start();
+    let anna = site.open(0, "/people");
+    anna.click("text=Add a person");
+    anna.fill("[name=name]", "<b>paul</b>");
+    type_new_password(&anna, "first of paul");
+    anna.wait_for_text("A name has up to 40 letters");
+    anna.inspect("8-people-add");
+    anna.fill("[name=name]", "Paul");
+    anna.press("Enter");
+    anna.wait_for_text("console add paul --role monitor");
+    assert!(havre(&site, 1, "console list").contains("monitor  paul"));
+
+    let paul = site.browser.window(&site.url(0, "/modules/demo"));
+    paul.fill("[name=name]", "paul");
+    paul.fill("[name=password]", "a wrong guess");
+    paul.press("Enter");
+    paul.wait_for_text("Name or password is wrong");
+    paul.inspect("8-sign-in-refused");
+    paul.sign_in("paul", "first of paul");
+    paul.wait_for_verdict("protected");
+    let buttons = "all('#content :is(button:enabled, a[href*=actions])').length";
+    assert_eq!(paul.eval(buttons), 0);
+    assert_eq!(paul.eval(&format!("post('{MOVE}').then(answer => answer.status)")), 403);
+    assert_eq!(paul.eval("fetch('/people/directory').then(answer => answer.status)"), 403);
+    programs_need_password_and_role(&site, "-upaul:first of paul");
+    only_a_genuine_order_counts_and_only_once(&site, &anna);
+
+    paul.go(&site.url(0, "/people/password"));
+    paul.fill("[name=present]", "first of paul");
+    type_new_password(&paul, "second of paul");
+    paul.wait_for_text("The change is saved");
+    assert_answer(&curl(&site, &site.url(0, SWAP), &["-XPOST", "-upaul:first of paul"]), 401, "");
+    havre(&site, 1, "console role paul control");
+    paul.wait_for_text("paul (control)");
+    paul.go(&site.url(0, "/modules/demo"));
+    paul.wait_until(buttons);
+    anna.go(&site.url(0, "/people/accounts/anna"));
+    anna.click("#content summary");
+    anna.click("#remove button");
+    anna.wait_for_text("This is the last admin");
+    anna.inspect("8-people-account");
+    anna.go(&site.url(0, "/people"));
+    anna.inspect("8-people");
+    havre(&site, 1, "console remove paul");
+    paul.wait_for("#ended");
+    let record = anna.eval("fetch('/people/record.txt').then(file => file.text())").to_string();
+    for line in ["sign in as paul", "move | paul, from", "node2 | console remove paul | root"] {
+        assert!(record.contains(line) && !record.contains("of paul"), "{line}: {record}");
+    }
+}
+
+fn programs_need_password_and_role(site: &ConsoleSite, monitor: &str) {
+    let ask = |path, options: &[&str]| curl(site, &site.url(0, path), options);
+    let admin = format!("-uanna:{}", site.password);
+    assert_answer(&ask("/api/v1/cluster", &[]), 401, "www-authenticate: Basic");
+    assert_answer(&ask("/api/v1/cluster", &[monitor]), 200, "node2");
+    assert_answer(&ask(SWAP, &["-XPOST", monitor]), 403, "needs the role");
+    assert_answer(&ask(SWAP, &["-XPOST", &admin, "-Horigin: null"]), 403, "another site");
+    assert_answer(&ask("/api/v1/shared", &["-d{}", &admin]), 403, "");
+}
+
+fn only_a_genuine_order_counts_and_only_once(site: &ConsoleSite, page: &Tab) {
+    let [cookie, origin, token, once] = &order_headers(site, page);
+    let order = |with: &[&str]| curl(site, &site.url(0, SWAP), &[&["-XPOST"], with].concat());
+    // The protected application, on another port of the same host, is sent the cookie too.
+    let (neighbour, _) = origin.rsplit_once(':').expect("a port");
+    assert_answer(&order(&[cookie, neighbour, token, once]), 403, "another site");
+    assert_answer(&order(&[cookie, token, once]), 403, "another site");
+    assert_answer(&order(&[cookie, origin, "-Hhavre-token: 1.2", once]), 403, "out of date");
+    let without_session = curl(site, &site.url(0, MOVE), &["-XPOST", origin, token, once]);
+    assert_answer(&without_session, 401, "no longer signed in");
+    let foreign = page.beside("about:blank");
+    foreign.eval(&format!(
+        "document.write('<form method=post action={}>'); document.forms[0].submit()",
+        site.url(0, MOVE)
+    ));
+    foreign.wait_for_text("the order came from another site");
+    assert_eq!(site.pair.primary(), Some(0));
+    assert_answer(&order(&[cookie, origin, token, once]), 200, "");
+    assert!(comes_true(|| site.pair.primary() == Some(1)));
+    assert_answer(&order(&[cookie, origin, token, once]), 409, "arrived twice");
+}
+
+/// Promises 7, 18, 19.
+#[test]
+fn a_session_outlasts_its_daemon_and_its_server_but_locks_and_runs_out() {
+    need::programs(&["curl"]);
+    let mut site = ConsoleSite::start();
+    let page = site.open(0, "/people/accounts");
+    a_ticket_is_good_once_and_only_from_a_console(&site, &page);
+    page.fill("[name=name]", "paul");
+    havre(&site, 0, "console sessions --lock-after 8");
+    page.wait_for("#locked");
+    site.pair.order(1, ModuleOrder::Stop).expect("is accepted");
+    site.pair.wait_for(1, State::Stop, LIMIT).expect("stops");
+    page.wait_for_verdict("unprotected");
+
+    site.pair.cluster.power_off(0).expect("goes off");
+    page.click("text=Go on at node2");
+    page.wait_for_text("live from node2");
+    page.wait_until("one('[name=name]').value == 'paul'");
+    type_new_password(&page, "first of paul");
+    page.wait_for("#unlock[open]");
+    page.inspect("8-locked");
+    assert!(!havre(&site, 1, "console list").contains("paul"));
+    page.fill("#unlock input", &site.password);
+    page.press("Enter");
+    page.wait_until("!one('#unlock').open");
+    page.click("#add button");
+    page.wait_for_text("node1 does not answer: changes follow");
+    page.inspect("8-people-one-silent");
+
+    site.pair.cluster.kill_daemon(1).expect("dies");
+    site.pair.cluster.start(1).expect("starts");
+    page.go(&site.url(1, "/people"));
+    page.click("text=Sign out");
+    page.sign_in("paul", "first of paul");
+
+    let authority = havre(&site, 1, "console authority");
+    havre(&site, 1, &format!("cluster renew --keys --out {}", site.path("").display()));
+    site.pair.cluster.kill_daemon(1).expect("dies");
+    site.pair.cluster.start(1).expect("starts");
+    page.click("#ended a");
+    page.sign_in("paul", "first of paul");
+    assert_ne!(havre(&site, 1, "console authority"), authority);
+
+    page.go("about:blank");
+    havre(&site, 1, "console sessions --end-after 5");
+    sleep(Duration::from_secs(8));
+    page.go(&site.url(1, "/"));
+    page.wait_for_text("Sign in at node2");
+}
+
+fn a_ticket_is_good_once_and_only_from_a_console(site: &ConsoleSite, page: &Tab) {
+    let ticket = page.eval("new Promise(got => on('havre:session', e => got(e.detail.tickets)))");
+    let ticket = format!("-dticket={}", ticket["node2"].as_str().expect("a ticket"));
+    let own = format!("-Horigin: {}", site.url(0, ""));
+    let show = |node, origin| curl(site, &site.url(node, "/continue"), &[&ticket, origin]);
+    assert_answer(&show(1, "-Horigin: https://other.example:9452"), 403, "");
+    assert_answer(&show(0, &own), 401, "");
+    assert_answer(&show(1, &own), 200, "set-cookie: __Host-");
+    assert_answer(&show(1, &own), 401, "");
+}
+
+#[test]
+fn a_browser_that_trusts_the_authority_gets_in_at_a_crowded_port() {
+    need::programs(&["curl", "certutil"]);
+    let mut site = ConsoleSite::start();
+    let home = tempfile::tempdir().expect("a directory");
+    let authority = curl(&site, &site.url(0, "/trust/havre-console.crt"), &["--no-include"]);
+    fs::write(home.path().join("file"), &authority).expect("writes");
+    let import = "mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -A -t C,, -n havre -i file";
+    let imported = Command::new("sh").args(["-c", import]).current_dir(&home).status();
+    assert!(imported.expect("runs").success());
+    site.browser = Browser::start_in(&mut site.pair.cluster, home, &[]);
+
+    // A name that the authority does not cover must not spoil the certificate.
+    assert_answer(&curl(&site, &site.url(1, "/"), &["-Hhost: b.example"]), 421, "console address");
+    assert!(havre(&site, 0, "console address node2 https://b.example").contains("--renew"));
+    assert_answer(&curl(&site, &site.url(1, "/"), &["-Hhost: b.example"]), 303, "/signin");
+    let page = site.browser.window(&site.url(1, "/trust"));
+    page.wait_for_text("may not vouch for b.example");
+    page.go(&site.url(0, "/trust"));
+    page.wait_for_text(havre(&site, 1, "console authority").lines().next().expect("a line"));
+    page.inspect("8-trust");
+    let printed = site.path("authority").display().to_string();
+    fs::write(&printed, havre(&site, 0, "console authority")).expect("writes");
+    assert_answer(
+        &curl(&site, &site.url(1, "/"), &["--no-insecure", "--cacert", &printed]),
+        303,
+        "",
+    );
+    let shared = format!("https://{}:{CONSOLE_PORT_DEFAULT}/people", site.pair.virtual_address());
+    assert_answer(&curl(&site, &shared, &[]), 303, &site.url(0, "/people"));
+
+    let (cluster, password) = (&site.pair.cluster, add_account(&site.pair.cluster, "x", "monitor"));
+    let desk = cluster.lab().machine(cluster.machine_named("desk").expect("the browser's"));
+    let port = (cluster.lab().machine(0).v4(0), CONSOLE_PORT_DEFAULT);
+    let idle = desk.in_network(|| [(); 200].map(|()| TcpStream::connect(port).expect("connects")));
+    let mut flood = Command::new("curl");
+    flood.args(["-sk", "--noproxy", "*", "-Z", "--parallel-immediate", "--parallel-max", "200"]);
+    flood
+        .args(["-Hconnection: close", "-m5", &site.url(0, "/signin?[1-20000]")])
+        .stdout(Stdio::null());
+    let mut flood =
+        cluster.lab().as_client(|| flood.stderr(Stdio::null()).spawn()).expect("starts");
+    let visitor = site.browser.window(&site.url(0, "/"));
+    visitor.sign_in("x", &password);
+    assert_eq!(flood.try_wait().expect("is known"), None, "the flood has lasted");
+    flood.kill().expect("ends");
+    flood.wait().expect("has ended");
+    let [cookie, ..] = order_headers(&site, &visitor);
+    let at_once = [&cookie, "--parallel", "--parallel-immediate", "-m6", "-wend %{exitcode}\n"];
+    let streams = curl(&site, &site.url(0, "/live?[1-50]"), &at_once);
+    assert_eq!(["200 OK", "end 28"].map(|text| streams.matches(text).count()), [50, 50]);
+    for mut connection in idle {
+        connection.set_read_timeout(Some(LIMIT)).expect("sets");
+        assert_eq!(connection.read(&mut [0]).expect("closed in time"), 0);
+    }
+    an_own_certificate_comes_and_goes(&site);
+
+    let file = site.path("support.zip");
+    havre(&site, 0, &format!("snapshot {}", file.display()));
+    let zip = String::from_utf8_lossy(&fs::read(file).expect("a file")).into_owned();
+    assert!(zip.contains("cluster/cluster.xml") && !zip.contains("console/"));
+}
+
+fn an_own_certificate_comes_and_goes(site: &ConsoleSite) {
+    let [own, other] = [(); 2].map(|()| {
+        let address = site.pair.cluster.lab().machine(0).v4(0).to_string();
+        rcgen::generate_simple_self_signed([address]).expect("a certificate")
+    });
+    let [chain, key] = ["chain", "key"].map(|name| site.path(name).display().to_string());
+    fs::write(&chain, own.cert.pem()).expect("writes");
+    for (pair, fits) in [(other, false), (own, true)] {
+        fs::write(&key, pair.signing_key.serialize_pem()).expect("writes");
+        let installed = site.pair.cluster.havre(0, &["console", "certificate", &chain, &key]);
+        assert_eq!(installed.is_ok(), fits, "{installed:?}");
+    }
+    let url = site.url(0, "/trust");
+    assert_answer(&curl(site, &url, &["--no-insecure", "--cacert", &chain]), 200, "CN=rcgen");
+    let page = site.browser.window("about:blank");
+    let refused = page.call("Page.navigate", json!({ "url": url }));
+    assert_eq!(refused["errorText"], "net::ERR_CERT_AUTHORITY_INVALID");
+    havre(site, 0, "console certificate --remove");
+    page.go(&url);
+}

@@ -1,0 +1,86 @@
+//! What the history makes of the logs of real daemons. Its page is shown in `console_alarms`.
+
+use std::time::Duration;
+
+use havre_core::{effect::ModuleOrder, status::State};
+use havre_lab::{
+    demo,
+    machines::{
+        cluster::Cluster,
+        farm::{FarmSpec, LaboratoryFarm, WebServer},
+        pair::{LaboratoryPair, PairSpec},
+    },
+};
+use havre_runtime::api::client::AdminClient;
+use serde_json::Value;
+
+use crate::{
+    console_support::{LIMIT, comes_true},
+    need,
+    support::program,
+};
+
+/// Waits until the first node tells one incident for each of these beginnings, oldest first.
+#[track_caller]
+fn tells(cluster: &Cluster, module: &str, expected: &[&str]) {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("built");
+    let client = AdminClient::of(&cluster.state_dir(0));
+    let path = format!("/api/v1/cluster/modules/{module}/history");
+    let mut history = Value::Null;
+    let fits = comes_true(|| {
+        history = runtime.block_on(client.get(&path)).unwrap_or_default();
+        let incidents = history["incidents"].as_array().into_iter().flatten().rev();
+        let told: Vec<&str> = incidents.filter_map(|one| one["summary"].as_str()).collect();
+        told.len() == expected.len() && told.iter().zip(expected).all(|(a, b)| a.starts_with(b))
+    });
+    assert!(fits, "{history:#}");
+}
+
+#[test]
+fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let spec = demo::spec(directory.path(), program()).expect("a module");
+    let spec = PairSpec { timeout: Duration::from_secs(3), ..spec };
+    let mut pair = LaboratoryPair::build(directory.path(), program(), spec).expect("a laboratory");
+    pair.start_all().expect("starts");
+    let expected = [
+        "Start with the data of node1, ordered by root.",
+        "Restart on node1, ordered by root. Users waited",
+        "Heartbeats between node1 and node2 were lost; node2 took over. Users waited at least",
+        "node1 failed. The application kept running.",
+        "Stop on node1, node2, ordered by root. The logs show no start",
+    ];
+    pair.order(0, ModuleOrder::Restart).expect("restarts");
+    tells(&pair.cluster, "demo", &expected[..2]);
+    pair.cluster.lab().isolate(0, 0).expect("cuts");
+    pair.wait_for(1, State::Alone, LIMIT).expect("takes over");
+    pair.cluster.lab().repair(0, 0).expect("repairs");
+    pair.wait_until_whole(LIMIT).expect("heals");
+    pair.cluster.power_off(0).expect("dies");
+    assert!(comes_true(|| pair.status(1).is_some_and(|status| !status.peers[0].alive)));
+    pair.cluster.revive(0).expect("returns");
+    pair.wait_until_whole(LIMIT).expect("heals");
+    for node in [0, 1] {
+        pair.cluster.havre(node, &["stop", "-m", "demo"]).expect("stops");
+        pair.cluster.wait_for(node, "demo", &[State::Stop], LIMIT).expect("is stopped");
+    }
+    tells(&pair.cluster, "demo", &expected);
+}
+
+#[test]
+fn the_death_of_a_member_of_a_farm_is_one_incident() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let spec = FarmSpec::of(3, None, &WebServer::choose(program()));
+    let spec = FarmSpec { pulse: Duration::from_millis(200), lost_counts: (15, 15), ..spec };
+    let mut farm = LaboratoryFarm::build(directory.path(), program(), spec).expect("a laboratory");
+    farm.start_all().expect("shares");
+    farm.cluster.power_off(2).expect("dies");
+    let silent = "node3 fell silent. The application kept running elsewhere.";
+    tells(&farm.cluster, "web", &["Start on", silent]);
+    farm.cluster.revive(2).expect("returns");
+    farm.wait_shared(&[0, 1, 2], LIMIT).expect("shares again");
+    tells(&farm.cluster, "web", &["Start on", "node3 failed."]);
+}

@@ -1,0 +1,223 @@
+//! The overview and the screen of an application, in a real browser against real daemons. The
+//! promises are those of docs/internals/console.md.
+
+use std::{
+    io::{Read, Write},
+    net::TcpListener,
+};
+
+use havre_core::{effect::ModuleOrder, status::State};
+use havre_lab::machines::{
+    farm::{FarmSpec, LaboratoryFarm, WebServer},
+    pair::{PairSetup, PairSpec, WITNESS},
+};
+use havre_runtime::{api::remote::ADMIN_PORT_DEFAULT, network::cluster::ClusterMembership};
+use serde_json::json;
+
+use crate::{
+    console_support::{self, Browser, ConsoleSite, LIMIT, Tab, comes_true},
+    need,
+    support::program,
+};
+
+/// Reaches a button or link with the keyboard alone, and presses it.
+#[track_caller]
+fn by_keyboard(page: &Tab, words: &str) {
+    page.wait_for(&format!("text={words}"));
+    let is_there = format!("document.activeElement.textContent.startsWith({})", json!(words));
+    let reached = (0..60).any(|_| {
+        page.press("Tab");
+        page.eval(&is_there) == true
+    });
+    assert!(reached, "the keyboard does not reach {words}");
+    page.press("Enter");
+}
+
+/// Promises 1, 2, 3, 5, 6, 25.
+#[test]
+fn every_open_page_follows_a_takeover_or_says_that_it_is_old() {
+    let mut site = ConsoleSite::start();
+    let (first, second) = (site.open(0, "/"), site.open(1, "/"));
+    first.wait_for_verdict("protected");
+    first.inspect("1-overview-protected");
+    let loaded = first.eval(
+        "performance.getEntries().filter(e => e.decodedBodySize && e.initiatorType != 'fetch')\
+         .reduce((sum, e) => sum + e.decodedBodySize, 0)",
+    );
+    assert!((10_000..=80_000).contains(&loaded.as_u64().expect("bytes")), "{loaded}");
+    let tabs: Vec<Tab> = (0..8).map(|_| second.beside(&site.url(1, "/modules/demo"))).collect();
+
+    site.pair.cluster.power_off(0).expect("it dies");
+    first.wait_for_text("This page has lost node1");
+    first.wait_for("text=Go on at node2");
+    assert_eq!(first.eval("all('#content .btn').every(button => button.inert)"), true);
+    assert!(!first.text().contains("is protected"), "an old verdict is no verdict");
+    first.inspect("1-overview-lost-contact");
+    for page in tabs.iter().chain([&second]) {
+        page.call("Page.bringToFront", json!({}));
+        page.wait_for_verdict("unprotected");
+    }
+    drop(tabs);
+    second.wait_for("text=How to get node1 back");
+    second.inspect("1-overview-one-server");
+
+    site.pair.cluster.revive(0).expect("it returns");
+    for page in [&first, &second] {
+        page.wait_for_verdict("protected");
+    }
+    for machine in [WITNESS, 0] {
+        site.pair.cluster.power_off(machine).expect("it dies");
+    }
+    second.wait_for("text=Last resort");
+    second.fill("#language", "de");
+    second.wait_for_text("Letzter Ausweg");
+    second.inspect("1-overview-waiting-german");
+}
+
+/// Promises 12, 13, 14, 23.
+#[test]
+fn actions_ask_first_say_why_not_and_are_on_record() {
+    let site = ConsoleSite::start();
+    let record = |node| site.pair.cluster.havre(node, &["cmdlog"]).expect("it answers");
+    let page = site.open(0, "/");
+    by_keyboard(&page, "Move to node2");
+    page.wait_until("document.activeElement.textContent == 'Change nothing'");
+    page.inspect("2-question");
+    page.press("Enter");
+    page.wait_for_text("What is watched");
+    page.inspect("2-application");
+    assert!(!(record(0) + &record(1)).contains("swap"));
+    by_keyboard(&page, "Move to node2");
+    page.wait_for("text=Change nothing");
+    by_keyboard(&page, "Move to node2");
+    site.pair.wait_for(1, State::Prim, LIMIT).expect("it has moved");
+    assert!(record(1).contains("swap -m demo | anna, from 10.77.0."), "{}", record(1));
+
+    // Somebody else moves it back while the question is open.
+    page.wait_for("text=Move to node1");
+    page.go(&site.url(0, "/modules/demo/actions/stop?node=node1"));
+    page.wait_for_text("Users notice nothing");
+    site.pair.order(1, ModuleOrder::Swap).expect("accepted");
+    site.pair.wait_for(0, State::Prim, LIMIT).expect("it is back");
+    page.click("button.danger");
+    page.wait_for_text("The situation has changed");
+
+    let act = |action: &str| {
+        page.wait_for_verdict("protected");
+        page.go(&site.url(0, &format!("/modules/demo/actions/{action}")));
+        page.click("button.danger");
+        page.wait_for("#summary");
+    };
+    act("stop?node=node2");
+    page.click("text=Details and actions");
+    page.wait_for_text("Possible when node2 is started and up to date");
+    assert_eq!(page.eval("one('#actions button:disabled').textContent"), "Move to node2");
+    page.click("text=Start on node2");
+    act("stop-all");
+    page.wait_for("text=Start on all servers");
+    page.wait_for_text("ordered by anna");
+    page.inspect("1-overview-stopped");
+    page.click("text=Start on all servers");
+    page.wait_for_verdict("protected");
+    assert_eq!(site.pair.primary(), Some(0), "the secondary did not take over at the stop");
+    let log = || site.pair.cluster.havre(0, &["log", "-m", "demo"]).expect("it answers");
+    let copies = log().matches("started (full)").count();
+    act("copy-again?node=node2");
+    assert!(comes_true(|| log().matches("started (full)").count() > copies), "{}", log());
+}
+
+#[test]
+fn a_maintenance_ends_by_itself_and_programs_give_orders_to_all_nodes() {
+    let site = ConsoleSite::start();
+    site.pair.cluster.havre(0, &["errd", "off"]).expect("accepted");
+    let page = site.open(0, "/modules/demo");
+    page.wait_for_text("switched off without an end");
+    page.wait_for_verdict("protected");
+    page.eval("one('[name=seconds] option').value = 8");
+    page.click("[name=failover]");
+    page.click("text=Begin maintenance");
+    page.wait_for_verdict("unprotected");
+    page.wait_for_text("node2 is in maintenance until");
+    page.wait_for_verdict("protected");
+    let switches = |node| site.pair.status(node).expect("it answers").checks.switches;
+    assert!(comes_true(|| switches(0).checker && switches(1).checker && switches(1).errd));
+    assert!(!switches(0).errd, "it was off before");
+    page.click("text=End maintenance now");
+    assert!(comes_true(|| switches(0).errd));
+
+    let order = |word: &str| {
+        page.eval(&format!(
+            "post('/api/v1/cluster/modules/demo/orders/{word}').then(a => a.json())"
+        ))
+    };
+    assert_eq!(order("prim")["error"], "prim is for one node: name it with ?node=");
+    let stopped = json!([{ "node": "node1", "error": null }, { "node": "node2", "error": null }]);
+    assert_eq!(order("stop"), stopped);
+    page.wait_for_verdict("not_running");
+    page.go(&format!("http://{}:9010/", site.pair.cluster.lab().machine(1).v4(0)));
+    page.wait_for("[name=password]");
+}
+
+#[test]
+fn a_farm_shows_its_shares_and_a_server_is_emptied() {
+    need::browser();
+    let directory = tempfile::tempdir().expect("a directory");
+    let spec = FarmSpec::of(3, Some("vmac_invisible"), &WebServer::choose(program()));
+    let mut farm = LaboratoryFarm::build(directory.path(), program(), spec).expect("a farm");
+    let browser = Browser::start(&mut farm.cluster);
+    farm.start_all().expect("three nodes share");
+    let password = console_support::add_account(&farm.cluster, "paul", "control");
+    let page = browser.window(&console_support::url(&farm.cluster, 0, "/"));
+    page.sign_in("paul", &password);
+    page.wait_for_verdict("protected");
+    page.inspect("1-overview-farm");
+    page.click("text=Details and actions");
+    page.click("text=Take clients off node3");
+    page.click("button.danger");
+    page.wait_for_text("Takes no new clients");
+    page.wait_for_text("50 % of the clients");
+    page.click("text=Details and actions");
+    page.wait_for("text=Give node3 clients again");
+    page.inspect("2-application-farm");
+    page.click("text=Give node3 clients again");
+    farm.wait_shared(&[0, 1, 2], LIMIT).expect("three nodes share again");
+}
+
+#[test]
+fn a_node_that_hangs_or_answers_half_is_not_believed_and_holds_no_page_up() {
+    let patient = |spec: &mut PairSpec| spec.timeout = LIMIT / 2;
+    let without_witness = PairSetup { witness: false, ..PairSetup::default() };
+    let mut site = ConsoleSite::start_with(without_witness, patient);
+    let page = site.open(1, "/");
+    page.wait_for_verdict("protected");
+    let cluster = &mut site.pair.cluster;
+    cluster.freeze_daemon(0, true).expect("it runs");
+    page.wait_for_verdict("unknown");
+    page.wait_for_text("node1 has just stopped answering");
+    page.inspect("1-overview-overdue");
+
+    // In its place and with its certificate: a server whose answers end in the middle.
+    cluster.kill_daemon(0).expect("it runs");
+    let member = ClusterMembership::load(&cluster.state_dir(0)).expect("it has joined");
+    let tls = member.stream_security().expect("its certificate").server();
+    let bind = || TcpListener::bind(("0.0.0.0", ADMIN_PORT_DEFAULT));
+    let listener = cluster.lab().machine(0).in_network(bind).expect("the port is free");
+    std::thread::spawn(move || {
+        for socket in listener.incoming().map_while(Result::ok).take(1_000) {
+            let session = rustls::ServerConnection::new(tls.clone()).expect("TLS");
+            let mut stream = rustls::StreamOwned::new(session, socket);
+            let half = b"HTTP/1.1 200 OK\r\ncontent-length: 11\r\n\r\n{\"edition\":";
+            let _ = stream.read(&mut [0; 16_384]).and_then(|_| stream.write_all(half));
+        }
+    });
+    let why = "fetch('/api/v1/cluster').then(a => a.json()).then(all => all.nodes[0].silence)";
+    assert!(
+        comes_true(|| page.eval(why).to_string().contains("cannot be read")),
+        "{}",
+        page.eval(why)
+    );
+    for path in ["/history", "/servers", "/people", "/modules/demo/settings"] {
+        page.go(&site.url(1, path));
+        page.wait_for("#verdict:not([data-protection=protected])");
+    }
+}

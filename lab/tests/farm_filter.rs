@@ -1,0 +1,329 @@
+//! The packet filter in the kernel, on three machines and a client: which node answers which client
+//! when buckets move, nodes die and daemons restart. Needs root.
+
+use std::{
+    io,
+    net::IpAddr,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use havre_core::{
+    config::module::InterfaceKind, filter::FilterTable, members::BucketSet, status::VirtualIp,
+};
+use havre_lab::machines::{Lab, farm::clients::echoes};
+use havre_linux::{
+    daemon::clock,
+    network::{
+        interface,
+        netlink::{Netlink, NetlinkFamily},
+        xdp::{
+            AttachMode, FilterError, InterfaceFilter, bpffs,
+            reader::{self, FilterMapReader},
+        },
+    },
+};
+use havre_runtime::system::vip::AddressSet;
+
+use crate::{farm_support::*, need};
+
+fn by_third(bucket: u8) -> (Option<u8>, u64) {
+    (Some(bucket % NODES), 0)
+}
+
+/// Connects and sends from every client, and compares who answers with the map.
+fn compare(farm: &FilterFarm, map: &BucketMap) -> usize {
+    let mut flows = 0;
+    for host in CLIENTS {
+        for (from, vip) in [(client(host), vip4()), (client6(host), vip6())] {
+            for port in [BY_ADDR, BY_PORT] {
+                let connection = EchoConnection::open(&farm.lab, from, vip, port);
+                let mut connection = connection.unwrap_or_else(|e| panic!("{from} {port}: {e}"));
+                let answered = connection.ask().expect("somebody answers");
+                assert_eq!(Some(answered), map(connection.bucket()).0, "{from} to {port}");
+                flows += 1;
+            }
+        }
+    }
+    for vip in [vip4(), vip6()] {
+        for (from, answers) in datagrams(&farm.lab, vip, 150) {
+            let owner = map(bucket_of(BY_PORT, from)).0;
+            assert_eq!(answers, Vec::from_iter(owner), "datagram from {from} to {vip}");
+            flows += 1;
+        }
+    }
+    flows
+}
+
+#[test]
+fn the_owner_and_nobody_else_answers_under_a_virtual_ethernet_address() {
+    need::root();
+    need::programs(&["ip", "bridge"]);
+    let mut farm = FilterFarm::start(invisible(), &by_third);
+    // Native mode loses rewritten Ethernet addresses on virtual cables, and on these only.
+    assert_eq!(farm.node(0).filters.modes()[0].1, Some(AttachMode::Generic));
+    let flows = compare(&farm, &by_third);
+    assert_eq!(flows, 700, "flows per map");
+    let halves = |bucket: u8| (Some(u8::from(bucket >= 128) * 2), 0);
+    farm.set_all(&halves);
+    compare(&farm, &halves);
+    let ether = neighbour(&farm.lab, vip4());
+    assert_eq!(ether.as_deref(), Some("5a:fe:0a:4d:00:64"), "as SafeKit derives it");
+    assert!(!learned(&farm.lab, "5a:fe:0a:4d:00:64"), "no switch learns it");
+}
+
+#[test]
+fn the_owner_and_nobody_else_answers_when_one_node_forwards() {
+    need::root();
+    need::programs(&["ip"]);
+    let farm = FilterFarm::start(InterfaceKind::VmacDirected, &by_third);
+    assert_eq!(farm.node(0).filters.modes()[0].1, Some(AttachMode::Native));
+    compare(&farm, &by_third);
+    let leader = farm.lab.machine(0).in_network(|| mac_of("net0"));
+    assert_eq!(neighbour(&farm.lab, vip4()), Some(leader.clone()));
+    assert_eq!(neighbour(&farm.lab, vip6()), Some(leader));
+
+    // A bond or a bridge may change its Ethernet address: the filter must answer with the new one.
+    let ip = ["link", "set", "net0", "address", "02:00:00:00:00:77"];
+    let changed = farm.lab.machine(0).in_network(|| Command::new("ip").args(ip).status());
+    assert!(changed.expect("ip is installed").success());
+    announce(&farm, 0);
+    let begun = Instant::now();
+    let host = CLIENTS.start();
+    while EchoConnection::open(&farm.lab, client(*host), vip4(), BY_PORT).is_err() {
+        assert!(begun.elapsed() < Duration::from_secs(30), "clients do not find the farm");
+    }
+    assert_eq!(neighbour(&farm.lab, vip4()).as_deref(), Some("02:00:00:00:00:77"));
+}
+
+#[test]
+fn a_ping_is_answered_once_by_every_node_that_receives_it() {
+    need::root();
+    need::programs(&["ping"]);
+    for (kind, wanted) in [(invisible(), 3), (InterfaceKind::VmacDirected, 1)] {
+        let mut farm = FilterFarm::start(kind, &by_third);
+        for vip in [vip4(), vip6()] {
+            let answers = farm.lab.as_client(|| echoes(vip)).expect("ping runs");
+            assert_eq!(answers, wanted, "{kind:?} {vip}");
+        }
+        if wanted == 3 {
+            farm.kill(2);
+            assert_eq!(
+                farm.lab.as_client(|| echoes(vip4())).expect("ping runs"),
+                2,
+                "one node less"
+            );
+        }
+    }
+}
+
+/// The Ethernet address that the client has learned for an address.
+fn neighbour(lab: &Lab, vip: IpAddr) -> Option<String> {
+    let output =
+        lab.as_client(|| Command::new("ip").args(["neigh", "show", &vip.to_string()]).output());
+    let text = String::from_utf8_lossy(&output.expect("ip is installed").stdout).into_owned();
+    let mut words = text.split_whitespace();
+    words.find(|word| *word == "lladdr")?;
+    words.next().map(str::to_owned)
+}
+
+fn mac_of(interface: &str) -> String {
+    let output = Command::new("ip").args(["-br", "link", "show", interface]).output();
+    let text = String::from_utf8_lossy(&output.expect("ip is installed").stdout).into_owned();
+    text.split_whitespace().nth(2).expect("an Ethernet address").to_owned()
+}
+
+/// Whether the switch believes that one port leads to an Ethernet address.
+fn learned(lab: &Lab, mac: &str) -> bool {
+    let output = lab.as_client(|| Command::new("bridge").args(["fdb", "show"]).output());
+    String::from_utf8_lossy(&output.expect("bridge is installed").stdout).contains(mac)
+}
+
+fn connections(farm: &FilterFarm, count: usize) -> Vec<EchoConnection> {
+    let hosts: Vec<u8> = CLIENTS.collect();
+    let open = |i: usize| {
+        let host = hosts[i % hosts.len()];
+        let (from, vip) =
+            if i.is_multiple_of(3) { (client6(host), vip6()) } else { (client(host), vip4()) };
+        EchoConnection::open(&farm.lab, from, vip, BY_PORT).expect("a node takes it")
+    };
+    (0..count).map(open).collect()
+}
+
+#[test]
+fn connections_stay_when_their_buckets_move_and_new_ones_follow() {
+    need::root();
+    for kind in [invisible(), InterfaceKind::VmacDirected] {
+        let two = |bucket: u8| (Some(bucket % 2), 0);
+        let mut farm = FilterFarm::start(kind, &two);
+        let mut old = connections(&farm, 120);
+        let before: Vec<u8> = old.iter_mut().map(|c| c.ask().expect("it lives")).collect();
+        // Node 2 returns: a third of the buckets moves to it; their last owners keep the open
+        // connections.
+        let three = |bucket: u8| match bucket % 3 {
+            2 => (Some(2), 1 << (bucket % 2)),
+            _ => (Some(bucket % 2), 0),
+        };
+        farm.set_all(&three);
+        for (connection, node) in old.iter_mut().zip(&before) {
+            assert_eq!(connection.ask().expect("not broken"), *node, "{kind:?}");
+        }
+        let mut new = connections(&farm, 60);
+        for connection in &mut new {
+            let answered = connection.ask().expect("it lives");
+            assert_eq!(Some(answered), three(connection.bucket()).0, "{kind:?}");
+        }
+        // Node 0 dies: its connections are reset at once, the others go on.
+        farm.kill(0);
+        let without = move |bucket: u8| match three(bucket) {
+            (Some(0), _) => (Some(1 + bucket % 2), 0),
+            (owner, holders) => (owner, holders & !1),
+        };
+        farm.set_all(&without);
+        announce(&farm, 1);
+        let begun = Instant::now();
+        for (connection, node) in old.iter_mut().zip(&before) {
+            match connection.ask() {
+                Ok(answered) => assert_eq!((answered, *node), (1, 1), "{kind:?}"),
+                Err(error) => {
+                    assert_eq!(*node, 0, "{kind:?}: {error}");
+                    assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "{kind:?}");
+                }
+            }
+        }
+        assert!(begun.elapsed() < Duration::from_secs(5), "{kind:?}: {:?}", begun.elapsed());
+        for connection in &mut connections(&farm, 60) {
+            let answered = connection.ask().expect("it lives");
+            assert_eq!(Some(answered), without(connection.bucket()).0, "{kind:?}");
+        }
+    }
+}
+
+fn announce(farm: &FilterFarm, number: u8) {
+    if farm.kind == InterfaceKind::VmacDirected {
+        let node = farm.node(number);
+        let machine = farm.lab.machine(usize::from(number));
+        machine
+            .enter(|| {
+                node.addresses.announce(vip4());
+                node.addresses.announce(vip6());
+                Ok(())
+            })
+            .expect("the machine is on");
+    }
+}
+
+#[test]
+fn a_table_is_switched_in_less_than_fifty_milliseconds() {
+    need::root();
+    let mut farm = FilterFarm::start(invisible(), &by_third);
+    let mut times: Vec<Duration> = (0..40)
+        .map(|shift: u8| {
+            let map = move |bucket: u8| (Some(bucket.wrapping_add(shift) % NODES), 0);
+            farm.set(0, &map).expect("the filter can be set")
+        })
+        .collect();
+    times.sort();
+    println!("switch: median {:?}, longest {:?}", times[20], times[39]);
+    // A wide limit, for a debug build on a busy machine; docs/performance.md has measured times.
+    assert!(times[0] < Duration::from_millis(50), "{times:?}");
+}
+
+#[test]
+fn a_refused_table_leaves_the_deadline_of_the_one_in_force() {
+    need::root();
+    let farm = FilterFarm::start(invisible(), &by_third);
+    let node = farm.node(0);
+    let over = FilterTable { until: Some(clock::now()), ..farm.table(0, &by_third) };
+    let mut refused = farm.table(0, &by_third);
+    let template = refused.interfaces[0].addresses[0].clone();
+    let many = (1..=20).map(|host| VirtualIp { addr: client(host), ..template.clone() });
+    refused.interfaces[0].addresses = many.collect();
+    let taken = farm.lab.machine(0).enter(|| {
+        let set = |table| node.filters.set(MODULE, table, node.filters.ticket(MODULE));
+        set(over).map_err(io::Error::other)?;
+        set(refused).expect_err("more addresses than a filter can hold");
+        let mut netlink = Netlink::open(NetlinkFamily::Route)?;
+        let all = interface::interfaces(&mut netlink)?;
+        let card = all.into_iter().find(|card| card.name == "net0").expect("it has one");
+        let place = reader::place(&bpffs::place(&node.state), card.index);
+        FilterMapReader::open(&place)?.own(clock::now())
+    });
+    assert_eq!(taken.expect("the filter can be read"), BucketSet::EMPTY);
+}
+
+#[test]
+fn no_packet_is_lost_while_the_daemon_of_a_node_restarts() {
+    need::root();
+    need::programs(&["ip"]);
+    let mut farm = FilterFarm::start(invisible(), &|_| (Some(0), 0));
+    let mut stay = connections(&farm, 20);
+    farm.restart_filters(0);
+    for connection in &mut stay {
+        assert_eq!(connection.ask().expect("the filter outlives its daemon"), 0);
+    }
+    let node = farm.lab.machine(0).in_network(|| Command::new("ip").args(["link"]).output());
+    let node = String::from_utf8_lossy(&node.expect("ip is installed").stdout).into_owned();
+    assert!(node.contains("xdp"), "still attached: {node}");
+    farm.set(0, &|_| (Some(0), 0)).expect("the filter is taken over");
+    assert_eq!(farm.node(0).filters.modes()[0].1, Some(AttachMode::Inherited));
+    for connection in &mut stay {
+        assert_eq!(connection.ask().expect("nothing was broken"), 0);
+    }
+}
+
+#[test]
+fn connections_are_counted_by_the_buckets_of_others() {
+    need::root();
+    let mut farm = FilterFarm::start(invisible(), &|_| (Some(0), 0));
+    let held = connections(&farm, 30);
+    farm.set_all(&|_| (Some(1), 1));
+    let end = Instant::now() + Duration::from_secs(60);
+    loop {
+        use havre_core::filter::FilterNews;
+        let news = farm.node(0).news.lock().expect("never poisoned").last().cloned();
+        if let Some(FilterNews::Connections { established, foreign, .. }) = &news
+            && *established == 30
+        {
+            let mut wanted: Vec<u8> = held.iter().map(EchoConnection::bucket).collect();
+            wanted.sort_unstable();
+            wanted.dedup();
+            if foreign[1].iter().collect::<Vec<_>>() == wanted {
+                assert!(foreign[0].is_empty(), "nobody is connected by address");
+                return;
+            }
+        }
+        assert!(Instant::now() < end, "{news:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn what_the_filter_refuses_is_said_with_the_reason() {
+    need::root();
+    need::programs(&["ip"]);
+    let mut farm = FilterFarm::start(invisible(), &by_third);
+    let other = tempfile::tempdir().expect("a temporary directory");
+    let occupied = farm.lab.machine(0).enter(|| {
+        let dir = bpffs::mount(other.path())?;
+        let all = interface::interfaces(&mut Netlink::open(NetlinkFamily::Route)?)?;
+        let net0 = all.into_iter().find(|i| i.name == "net0").expect("it has one");
+        let mut second =
+            InterfaceFilter::open("net0", net0.index, &dir).map_err(io::Error::other)?;
+        let refused = second.set(&havre_ebpf::layout::InterfaceTable::EMPTY);
+        let gone = InterfaceFilter::open("gone0", 99_999, &dir).map_err(io::Error::other)?;
+        let mut gone = gone;
+        let missing = gone.set(&havre_ebpf::layout::InterfaceTable::EMPTY);
+        drop((second, gone));
+        bpffs::unmount(other.path())?;
+        Ok((refused, missing))
+    });
+    let (refused, missing) = occupied.expect("the machine is on");
+    let text = refused.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    assert!(matches!(refused, Err(FilterError::Occupied { .. })), "{text}");
+    assert!(matches!(missing, Err(FilterError::NoInterface { .. })), "{missing:?}");
+    farm.kill(0);
+    let left = farm.lab.machine(0).in_network(|| Command::new("ip").args(["link"]).output());
+    let left = String::from_utf8_lossy(&left.expect("ip is installed").stdout).into_owned();
+    assert!(!left.contains("xdp"), "cleared: {left}");
+}

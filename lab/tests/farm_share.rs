@@ -1,0 +1,306 @@
+//! Whole daemons of a farm that shares one address, with a real web server: who answers whom
+//! through the death and the return of a node. Needs root.
+//!
+//! 300 clients keep a connection and ask on it, 300 come anew each time, while nodes die and
+//! return. `HAVRE_CLIENTS=2000` asks from that many addresses instead of 600. `HAVRE_STRICT=1`
+//! demands the times that a quiet machine reaches (docs/performance.md).
+
+use std::{
+    net::IpAddr,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use havre_lab::machines::farm::{
+    FarmSpec, LaboratoryFarm, WebServer, clients,
+    crowd::{Crowd, CrowdRecord, CrowdSpec, RequestLedger},
+};
+use havre_linux::process::open_files;
+
+use crate::{need, support::program};
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// Time allowed beyond the membership time-out until every client is served again.
+const AIM: Duration = Duration::from_millis(100);
+/// Time left to the clients after a death before the test sends requests of its own, which compete
+/// with theirs for the processors.
+const CLIENTS_FIRST: Duration = Duration::from_millis(500);
+
+fn is_strict() -> bool {
+    std::env::var_os("HAVRE_STRICT").is_some()
+}
+
+fn count_of_clients() -> usize {
+    std::env::var("HAVRE_CLIENTS").ok().and_then(|count| count.parse().ok()).unwrap_or(600)
+}
+
+fn farm(interface: Option<&'static str>) -> (LaboratoryFarm, tempfile::TempDir) {
+    need::root();
+    need::programs(&["ip", "ping"]);
+    // Clients that try again have thousands of connections.
+    open_files::raise();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let server = WebServer::choose(program());
+    let mut spec = FarmSpec::of(3, interface, &server).noting(&server);
+    if !is_strict() {
+        // On a busy machine a node may be late without being lost.
+        spec.lost_counts = (20, 40);
+    }
+    let farm =
+        LaboratoryFarm::build(directory.path(), program(), spec).expect("root may build a farm");
+    (farm, directory)
+}
+
+fn number_of(node: &str) -> usize {
+    node.trim_start_matches("node").parse::<usize>().expect("nodes are numbered") - 1
+}
+
+/// The node that a daemon names as owner of each client.
+fn owners(farm: &LaboratoryFarm, asked: usize, clients: &[IpAddr]) -> Vec<usize> {
+    let owner = |client: &IpAddr| farm.owner(asked, (*client, 0).into()).expect("an owner");
+    clients.iter().map(owner).collect()
+}
+
+/// Every client is answered once, and by its owner.
+#[track_caller]
+fn compare(farm: &LaboratoryFarm, clients: &[IpAddr], owners: &[usize], when: &str) {
+    let answers = farm.ask_each(clients).expect("descriptors");
+    let answers: Vec<(usize, u64)> = (clients.iter().zip(answers))
+        .map(|(client, answer)| {
+            let (node, request) = answer.unwrap_or_else(|e| panic!("{when}: {client}: {e}"));
+            (number_of(&node), request)
+        })
+        .collect();
+    let ledger = noted(farm, &answers.iter().map(|(_, request)| *request).collect::<Vec<_>>());
+    for ((client, (node, request)), owner) in clients.iter().zip(answers).zip(owners) {
+        assert_eq!(node, *owner, "{when}: {client}");
+        assert_eq!(ledger.count(request), 1, "{when}: {client}: answers of request {request}");
+    }
+}
+
+/// The servers' notes when these requests are in them: a server may answer before it notes.
+fn noted(farm: &LaboratoryFarm, requests: &[u64]) -> RequestLedger {
+    let begun = Instant::now();
+    loop {
+        let ledger = farm.ledger().expect("the servers' notes");
+        let all = requests.iter().all(|request| ledger.count(*request) > 0);
+        if all || begun.elapsed() > Duration::from_secs(5) {
+            return ledger;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn add_clients(farm: &LaboratoryFarm) -> Vec<IpAddr> {
+    let all = farm.add_clients(count_of_clients()).expect("addresses");
+    all.into_iter().map(IpAddr::from).collect()
+}
+
+/// The first `standing` clients keep a connection.
+fn behaviour(clients: &[IpAddr], standing: usize) -> CrowdSpec {
+    let mut spec = CrowdSpec::of(clients, standing);
+    if !is_strict() {
+        // Answers take longer on a busy machine, and each further attempt makes it busier.
+        spec.standing_retry = Duration::from_millis(250);
+        spec.passing_retry = Duration::from_secs(1);
+    }
+    spec
+}
+
+/// Starts the clients and waits until each has been answered.
+fn crowd(farm: &LaboratoryFarm, spec: CrowdSpec) -> Crowd {
+    let (standing, all) = (spec.standing.len(), spec.standing.len() + spec.passing.len());
+    let crowd = farm.crowd(spec).expect("a crowd");
+    let begun = Instant::now();
+    while crowd.standing() < standing as u64 || crowd.answered() < all {
+        assert!(begun.elapsed() < LIMIT, "{} of {standing} are connected", crowd.standing());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    crowd
+}
+
+/// Checks that every request which a client saw answered was answered once.
+#[track_caller]
+fn judge_once(farm: &LaboratoryFarm, seen: &CrowdRecord) {
+    let requests: Vec<u64> = seen.visits.iter().map(|visit| visit.request).collect();
+    let ledger = noted(farm, &requests);
+    assert_eq!(ledger.repeated(), 0, "requests that were answered more than once");
+    let unnoted = seen.visits.iter().filter(|visit| ledger.count(visit.request) != 1).count();
+    // A server that is killed between its answer and its note has not noted it.
+    assert!(unnoted <= 3, "{unnoted} of {} answers are not noted", seen.visits.len());
+}
+
+#[track_caller]
+fn judge_time(served: Duration, timeout: Duration, what: &str) {
+    eprintln!("{what}: {} ms (time-out {} ms)", served.as_millis(), timeout.as_millis());
+    let room = if is_strict() { AIM } else { Duration::from_secs(10) };
+    assert!(served <= timeout + room, "{what}: {served:?}");
+}
+
+/// Runs `job` in the network of the clients' machine.
+fn as_client<T: Send>(farm: &LaboratoryFarm, job: impl FnOnce() -> T + Send) -> T {
+    farm.cluster.lab().machine(farm.client()).in_network(job)
+}
+
+/// The standard output of a program.
+fn said(program: &str, arguments: &[&str]) -> String {
+    let output = Command::new(program).args(arguments).output();
+    let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Checks that `wanted` nodes answer a ping of the shared address.
+#[track_caller]
+fn assert_echoes(farm: &LaboratoryFarm, wanted: usize) {
+    let vip = farm.address().ip();
+    let answers = as_client(farm, || clients::echoes(vip)).expect("ping runs");
+    assert_eq!(answers, wanted, "answers to a ping");
+}
+
+/// The Ethernet address that the client has for the shared address.
+fn neighbour(farm: &LaboratoryFarm) -> Option<String> {
+    let vip = farm.address().ip().to_string();
+    let text = as_client(farm, || said("ip", &["neigh", "show", &vip]));
+    let mut words = text.split_whitespace();
+    words.find(|word| *word == "lladdr")?;
+    words.next().map(str::to_owned)
+}
+
+/// The Ethernet address of a node's own interface.
+fn ether_of(farm: &LaboratoryFarm, node: usize) -> String {
+    let machine = farm.cluster.lab().machine(node);
+    let text = machine.in_network(|| said("ip", &["-br", "link", "show", "net0"]));
+    text.split_whitespace().nth(2).expect("an Ethernet address").to_owned()
+}
+
+/// What `ip link` says of the program on a node's interface.
+fn xdp_of(farm: &LaboratoryFarm, node: usize) -> String {
+    let machine = farm.cluster.lab().machine(node);
+    machine.in_network(|| said("ip", &["link", "show", "net0"]))
+}
+
+#[test]
+fn each_client_is_answered_by_the_node_that_explain_names_through_death_and_return() {
+    let (mut farm, _directory) = farm(Some("vmac_invisible"));
+    farm.start_all().expect("three nodes share");
+    // Virtual cables lose rewritten Ethernet addresses in native mode.
+    assert!(xdp_of(&farm, 0).contains(" xdpgeneric "), "{}", xdp_of(&farm, 0));
+    let clients = add_clients(&farm);
+    let before = owners(&farm, 0, &clients);
+    compare(&farm, &clients, &before, "three nodes");
+    for node in 0..3 {
+        let count = before.iter().filter(|owner| **owner == node).count();
+        assert!(count > clients.len() / 6, "node{} takes {count}", node + 1);
+    }
+    assert_echoes(&farm, 3);
+    let spec = behaviour(&clients, 300);
+    let standing = spec.standing.clone();
+    let crowd = crowd(&farm, spec);
+
+    // A node that is no leader dies.
+    let leader = farm.leader(0).expect("somebody leads");
+    let dead = (0..3).rev().find(|node| *node != leader).expect("three nodes");
+    let dead_name = format!("node{}", dead + 1);
+    let fault = Instant::now();
+    farm.cluster.power_off(dead).expect("it dies");
+    let live: Vec<usize> = (0..3).filter(|node| *node != dead).collect();
+    farm.wait_shared(&live, LIMIT).expect("two nodes share");
+    std::thread::sleep(CLIENTS_FIRST);
+    let after = owners(&farm, live[0], &clients);
+    for (old, new) in before.iter().zip(&after) {
+        assert!(old == new || *old == dead, "a client of a living node moved");
+    }
+    compare(&farm, &clients, &after, "two nodes");
+    assert_echoes(&farm, 2);
+    wait_standing(&crowd, standing.len());
+    let owner_of = |client: IpAddr| before[clients.iter().position(|c| *c == client).expect("one")];
+    // Connections to the dead node end when another one has its buckets: each client notices when
+    // it asks.
+    let of_the_dead = standing.iter().filter(|client| owner_of(**client) == dead).count();
+    assert!(of_the_dead > 30, "{of_the_dead} connections are the dead node's");
+    wait_broken(&crowd, &dead_name, of_the_dead);
+    let seen = crowd.seen();
+    // Only clients with a connection count: they retry soonest, so that their own pauses hardly add
+    // to the measured time.
+    let concerned = |client| owner_of(client) == dead && standing.contains(&client);
+    let served = seen.served_again(fault, &dead_name, concerned);
+    let timeout = farm.spec().pulse * farm.spec().lost_counts.0;
+    judge_time(served.expect("some noticed"), timeout, "clients of a dead node served again");
+    assert_eq!(seen.broken_elsewhere(&dead_name).count(), 0, "connections of living nodes");
+
+    // Its buckets go back to it, but connections stay where they are.
+    let back = Instant::now();
+    farm.cluster.revive(dead).expect("it comes back");
+    farm.wait_shared(&[0, 1, 2], LIMIT).expect("three nodes share again");
+    assert_eq!(owners(&farm, 0, &clients), before, "the same members give the same map");
+    compare(&farm, &clients, &before, "three nodes again");
+    let seen = crowd.stop();
+    let broken = seen.broken.iter().filter(|broken| broken.at > back).count();
+    assert_eq!(broken, 0, "connections broken by the return");
+    let lent = seen.visits.iter().filter(|v| {
+        v.standing && v.asked > back && owner_of(v.client) == dead && v.node != dead_name
+    });
+    assert!(lent.count() > 30, "connections of moved clients are where they were");
+    judge_once(&farm, &seen);
+}
+
+/// Waits until so many connections to a node were seen to break.
+#[track_caller]
+fn wait_broken(crowd: &Crowd, node: &str, count: usize) {
+    let begun = Instant::now();
+    loop {
+        let broken = crowd.seen().broken.iter().filter(|broken| broken.node == node).count();
+        if broken >= count {
+            return;
+        }
+        assert!(begun.elapsed() < LIMIT, "{broken} of {count} connections were noticed to end");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn wait_standing(crowd: &Crowd, count: usize) {
+    let begun = Instant::now();
+    while crowd.standing() < count as u64 {
+        assert!(begun.elapsed() < LIMIT, "{} of {count} are connected", crowd.standing());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn a_directed_address_is_at_one_node_and_at_another_after_its_death() {
+    let (mut farm, _directory) = farm(Some("vmac_directed"));
+    farm.start_all().expect("three nodes share");
+    for node in 0..3 {
+        let text = xdp_of(&farm, node);
+        assert!(text.contains(" xdp "), "in the driver on node{}: {text}", node + 1);
+    }
+    let clients = add_clients(&farm);
+    let before = owners(&farm, 0, &clients);
+    compare(&farm, &clients, &before, "three nodes");
+    let first = farm.leader(0).expect("somebody leads");
+    assert_eq!(neighbour(&farm), Some(ether_of(&farm, first)), "at the leader");
+    assert_echoes(&farm, 1);
+    // Without the leader no client reaches any node: a smaller crowd makes fewer retries, which
+    // take the processors from the nodes.
+    let spec = behaviour(&clients[..clients.len().min(400)], 100);
+    let standing = spec.standing.clone();
+    let crowd = crowd(&farm, spec);
+
+    let dead_name = format!("node{}", first + 1);
+    let fault = Instant::now();
+    farm.cluster.power_off(first).expect("it dies");
+    let live: Vec<usize> = (0..3).filter(|node| *node != first).collect();
+    farm.wait_shared(&live, LIMIT).expect("two nodes share");
+    std::thread::sleep(CLIENTS_FIRST);
+    let after = owners(&farm, live[0], &clients);
+    compare(&farm, &clients, &after, "two nodes");
+    let second = farm.leader(live[0]).expect("somebody leads");
+    assert_eq!(neighbour(&farm), Some(ether_of(&farm, second)), "at the new leader");
+    wait_standing(&crowd, standing.len());
+    let seen = crowd.stop();
+    let served = seen.served_again(fault, &dead_name, |client| standing.contains(&client));
+    let served = served.expect("all noticed");
+    judge_time(served, farm.spec().timeout(), "all clients served again without the leader");
+    assert_eq!(seen.broken_elsewhere(&dead_name).count(), 0, "connections of living nodes");
+    judge_once(&farm, &seen);
+}

@@ -1,0 +1,367 @@
+//! Faults of a mirror, as an operator meets them: what the terminal, `havre state` and `havre log`
+//! say, that it goes on by itself once the cause is gone, and that nothing is lost. Needs root.
+//! `--nocapture` shows every command and its answer.
+
+use std::{net::TcpListener, os::unix::fs::PermissionsExt as _, thread, time::Duration};
+
+use havre_core::status::State;
+use havre_lab::machines::cluster::ModuleSpec;
+use havre_runtime::network::cluster::{
+    self, ClusterMembership, authority::Authority, bundle::Bundle,
+};
+
+use crate::{
+    fault_support::{mirror, two_nodes},
+    need,
+    site::OperatedCluster,
+};
+
+/// Data port of the first module.
+const DATA_PORT: u16 = 5600;
+
+/// Two nodes with the module `db`, which replicates `data/db` on a small file system of each.
+fn site() -> (OperatedCluster, String) {
+    need::root();
+    let site = OperatedCluster::build(|place| {
+        let own = place.join("data");
+        two_nodes(&own, vec![mirror(&own.join("db"), &[])])
+    });
+    let own = site.directory.path().join("data").display().to_string();
+    for (node, size) in [(0, "6m"), (1, "8m")] {
+        site.shell(node, &format!("mount -t tmpfs -o size={size} tmpfs {own}"));
+    }
+    (site, own)
+}
+
+/// The names and checksums of a copy, read beneath the mount: the application's own view may still
+/// show data whose loss it was told of.
+fn contents(site: &OperatedCluster, node: usize, own: &str) -> String {
+    let beneath = format!("{own}-beneath");
+    let find = "find . -path ./.havre -prune -o -type f -print0 | sort -z | xargs -0 -r sha256sum";
+    site.shell(
+        node,
+        &format!(
+            "sync -f {own}/db 2>/dev/null; mkdir -p {beneath} && mount --bind {own} {beneath} && \
+             (cd {beneath}/db && {find}); umount {beneath}"
+        ),
+    )
+}
+
+#[track_caller]
+fn assert_equal(site: &OperatedCluster, own: &str) {
+    site.reaches(0, "db", &[State::Prim]);
+    site.reaches(1, "db", &[State::Second]);
+    assert_eq!(contents(site, 0, own), contents(site, 1, own), "the copies differ");
+}
+
+#[test]
+fn a_directory_that_cannot_be_used_is_explained_and_taken_up_when_it_can() {
+    let (mut site, own) = site();
+    let db = format!("{own}/db");
+    site.start(0);
+    site.start(1);
+
+    // Missing on the node that is to be primary.
+    site.havre(0, "prim -m db");
+    site.says(0, "state", &["WAIT NotReady", &db, "does not exist on this node: make it"]);
+    thread::sleep(Duration::from_secs(3));
+    assert_eq!(site.count(0, "log -m db", "does not exist"), 3, "told once: C, W and the state");
+    site.shell(0, &format!("mkdir {db}"));
+    site.reaches(0, "db", &[State::Alone]);
+    site.shell(0, &format!("echo one >{db}/one; echo two >{db}/two; sync -f {db}"));
+
+    // Missing, then read-only on the secondary.
+    site.orders(1, "second -m db");
+    site.says(1, "state", &["WAIT NotReady", &db, "does not exist on this node: make it"]);
+    site.shell(1, &format!("mkdir {db}; mount -o remount,ro {own}"));
+    site.says(1, "state", &["WAIT NotReady", "read-only file system: remount it"]);
+    site.shell(1, &format!("mount -o remount,rw {own}"));
+    assert_equal(&site, &own);
+
+    // The application's disk is full: it is told, and the replica stays equal.
+    site.shell(0, &format!("cd {db}; echo x >image; truncate -s 1M image; sync image"));
+    for how in ["big bs=64k count=200", "image bs=256k count=1 oflag=direct conv=notrunc"] {
+        let said = site.shell(0, &format!("dd if=/dev/zero of={db}/{how} 2>&1 || true"));
+        assert!(said.contains("No space left on device"), "{said}");
+    }
+    assert_equal(&site, &own);
+    // Room is there when the kernel has forgotten the removed file, a moment later.
+    let room = format!("until [ $(stat -f -c %a {own}) -gt 500 ]; do sleep 0.05; done");
+    site.shell(0, &format!("cd {db}; rm big image; {room}; echo three >three; sync three"));
+    assert_equal(&site, &own);
+
+    // The replica's disk is full: the application goes on, and the replica recovers by itself.
+    site.shell(1, &format!("dd if=/dev/zero of={own}/filler bs=1M count=6 status=none"));
+    site.shell(0, &format!("dd if=/dev/urandom of={db}/f bs=1M count=3 conv=fsync status=none"));
+    site.says(1, "state", &["SECOND Transient", "data not up to date", "no room for this copy"]);
+    site.reaches(0, "db", &[State::Alone]);
+    let words = "the other node says: no room for this copy";
+    site.says(0, "state", &["ALONE Ready", "problem", words]);
+    site.says(0, "log -m db", &["to the other node stopped", words]);
+    thread::sleep(Duration::from_secs(3));
+    assert!(site.count(1, "log -m db", "no room for this copy") <= 4, "told once");
+    site.shell(0, &format!("echo four >{db}/four; sync -f {db}"));
+    site.shell(1, &format!("rm {own}/filler"));
+    assert_equal(&site, &own);
+    let state = site.havre(1, "state").text;
+    assert!(!state.contains("problem"), "{state}");
+
+    // Something else is mounted over it.
+    site.havre(1, "stop -m db");
+    site.reaches(1, "db", &[State::Stop]);
+    site.shell(0, &format!("mount -t tmpfs elsewhere {db}"));
+    site.havre(0, "stop -m db");
+    site.reaches(0, "db", &[State::Stop]);
+    site.havre(0, "prim -m db");
+    let words = format!("was mounted over {db} while that was replicated");
+    site.says(0, "state", &["WAIT NotReady", "elsewhere (tmpfs)", &words, "umount"]);
+    site.shell(0, &format!("umount {db}"));
+    site.reaches(0, "db", &[State::Alone]);
+    site.orders(1, "second -m db");
+    assert_equal(&site, &own);
+    let all = contents(&site, 0, &own);
+    assert!(["one", "two", "three", "four", "f"].iter().all(|name| all.contains(name)), "{all}");
+}
+
+#[test]
+fn ports_in_use_and_two_primaries_ordered_are_explained() {
+    let (mut site, own) = site();
+    for node in [0, 1] {
+        site.shell(node, &format!("mkdir {own}/db"));
+    }
+    let machine = |site: &OperatedCluster, port: u16| {
+        let address = (site.cluster.lab().machine(0).v4(0), port);
+        site.cluster.lab().machine(0).enter(|| TcpListener::bind(address)).expect("a free port")
+    };
+    let said = site.havre(0, "state");
+    assert!(!said.ok && said.text.contains("systemctl start havre"), "{said:?}");
+
+    // Heartbeats', load balancers' and other nodes' ports: the daemon runs and says so.
+    let address = (site.cluster.lab().machine(0).v4(0), 4800);
+    let heartbeats = site.cluster.lab().machine(0).enter(|| std::net::UdpSocket::bind(address));
+    let held = [machine(&site, 9010), machine(&site, 9453)];
+    site.start(0);
+    site.start(1);
+    for words in ["health check not served", "--health-port", "--admin-port"] {
+        assert!(site.trace(0).contains(words), "{words:?} is missing in {}", site.trace(0));
+    }
+    let words = ["problem", "UDP port 4800 is in use on 10.77.0.1", "choose another port in"];
+    site.says(0, "state", &words);
+    drop(heartbeats.expect("a free port"));
+    drop(held);
+
+    // The data port: the application runs, the secondary waits, and both say why.
+    let held = machine(&site, DATA_PORT);
+    site.havre(0, "prim -m db");
+    site.reaches(0, "db", &[State::Alone]);
+    site.orders(1, "second -m db");
+    site.says(0, "state", &["ALONE Ready", "problem", "TCP port 5600 is in use on 10.77.0.1"]);
+    site.says(0, "log -m db", &["TCP port 5600 is in use", "<rfs port="]);
+    site.says(1, "state", &["SECOND Transient", "problem", "10.77.0.1:5600"]);
+    drop(held);
+    assert_equal(&site, &own);
+
+    // Both nodes told `prim`: one after the other, then in the same moment.
+    let said = site.havre(1, "prim -m db");
+    assert!(!said.ok && said.text.contains("SECOND Ready already: stop it first"), "{said:?}");
+    site.havre(1, "stop -m db");
+    site.reaches(1, "db", &[State::Stop]);
+    let said = site.havre(1, "prim -m db");
+    assert!(!said.ok && said.text.contains("already primary on node1"), "{said:?}");
+    assert!(said.text.contains("use `swap`"), "{said:?}");
+    site.havre(0, "stop -m db");
+    site.reaches(0, "db", &[State::Stop]);
+    let orders = [site.spawn(0, "prim -m db"), site.spawn(1, "prim -m db")];
+    for (node, order) in orders.into_iter().enumerate() {
+        // Refused if it comes when the other node is primary already.
+        if !site.ended(order).ok {
+            site.orders(node, "second -m db");
+        }
+    }
+    let serves = [State::Prim, State::Second];
+    site.reaches(0, "db", &serves);
+    site.reaches(1, "db", &serves);
+    let states = [0, 1].map(|node| site.cluster.status(node, "db").map(|s| s.state));
+    assert_ne!(states[0], states[1], "one primary: {states:?}");
+}
+
+/// Installs what `cluster join` would.
+fn join(site: &OperatedCluster, node: usize, member: &ClusterMembership) {
+    member.install(&site.cluster.state_dir(node), true).expect("a state directory");
+}
+
+fn membership(site: &OperatedCluster, node: usize) -> ClusterMembership {
+    ClusterMembership::load(&site.cluster.state_dir(node)).expect("the node is a member")
+}
+
+#[test]
+fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
+    let (mut site, own) = site();
+    for node in [0, 1] {
+        site.shell(node, &format!("mkdir {own}/db"));
+    }
+    let now_ms = || {
+        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+        u64::try_from(now.expect("after 1970").as_millis()).expect("before the year 500 000 000")
+    };
+    let old = [membership(&site, 0), membership(&site, 1)];
+
+    // Certificates that have ended, on both nodes: heartbeats go on, replication does not.
+    let authority = Authority::create(old[0].cluster(), 1990).expect("randomness");
+    for (node, member) in old.iter().enumerate() {
+        let issued = authority.issue(member.name()).expect("randomness");
+        let bundle = Bundle {
+            authority: authority.certificate().to_owned(),
+            certificate: issued.pem,
+            private_key: issued.key_pem,
+            ..member.bundle().clone()
+        };
+        join(&site, node, &ClusterMembership::of(bundle).expect("a bundle"));
+    }
+    site.start(0);
+    site.start(1);
+    site.says(0, "log --node", &["the certificate of this node has ended", "cluster renew"]);
+    site.says(0, "cluster state", &["certificate valid until", "has ended"]);
+    site.havre(0, "prim -m db");
+    site.reaches(0, "db", &[State::Alone]);
+    site.shell(0, &format!("echo kept >{own}/db/file; sync -f {own}/db"));
+    site.orders(1, "second -m db");
+    let ended = ["problem", "is not valid now (valid until", "havre cluster renew"];
+    site.says(1, "state", &ended);
+    site.says(1, "log -m db", &ended[1..]);
+    let said = site.havre(0, "-H node2 state");
+    assert!(!said.ok && said.text.contains("is not valid now"), "{said:?}");
+
+    // New ones on one node only: what is left of `cluster renew` when a bundle was forgotten.
+    site.stop(1);
+    site.stop(0);
+    let made = cluster::renew(&old[0], now_ms()).expect("certificates");
+    join(&site, 0, &made.own);
+    join(&site, 1, &old[1]);
+    site.start(0);
+    site.start(1);
+    site.havre(0, "start -m db");
+    site.reaches(0, "db", &[State::Alone]);
+    site.orders(1, "second -m db");
+    let foreign = ["problem", "is not a member of this cluster", "havre cluster join"];
+    site.says(1, "state", &foreign);
+    site.says(0, "state", &["problem", "does not accept this node's certificate", "cluster join"]);
+    let mut made = made.others.into_iter();
+    let bundle = made.next().expect("node2's bundle");
+    site.stop(1);
+    join(&site, 1, &ClusterMembership::of(bundle).expect("a bundle"));
+    site.start(1);
+    site.orders(1, "second -m db");
+    assert_equal(&site, &own);
+    site.stop(1);
+
+    a_node_of_another_cluster_is_named(&mut site, now_ms());
+    another_configuration_is_named(&mut site, &own);
+}
+
+/// Node 2 comes back as a member of another cluster, at the same address.
+fn a_node_of_another_cluster_is_named(site: &mut OperatedCluster, now_ms: u64) {
+    let text = std::fs::read_to_string(site.directory.path().join("cluster.xml"));
+    let xml = text.unwrap_or_else(|_| membership(site, 0).bundle().cluster_xml.clone());
+    let path = std::path::Path::new("cluster.xml");
+    let other = cluster::create(path, &xml, "node2", now_ms).expect("another cluster");
+    let present = membership(site, 1);
+    join(site, 1, &other.own);
+    site.start(1);
+    let words = ["problem", "10.77.0.2:4800", "from another cluster"];
+    site.says(0, "state", &words);
+    site.says(1, "state", &["from another cluster"]);
+    site.says(0, "log --node", &["datagrams refused", "from another cluster"]);
+    site.stop(1);
+    join(site, 1, &present);
+}
+
+fn another_configuration_is_named(site: &mut OperatedCluster, own: &str) {
+    let conf = site.cluster.state_dir(1).join("active/db/conf/userconfig.xml");
+    let text = std::fs::read_to_string(&conf).expect("the configuration");
+    std::fs::write(&conf, text.replace("async=\"none\"", "async=\"second\"")).expect("written");
+    site.start(1);
+    site.havre(1, "start -m db");
+    let here = site.cluster.status(1, "db").expect("it answers").signature;
+    let there = site.cluster.status(0, "db").expect("it answers").signature;
+    assert_ne!(here, there);
+    let signatures = format!("{here:016x} here, {there:016x} on the other node");
+    site.says(1, "state", &["WAIT NotReady", &signatures, "install the same one on both"]);
+    site.reaches(0, "db", &[State::Alone]);
+    site.stop(1);
+    std::fs::write(&conf, text).expect("written");
+    site.start(1);
+    site.havre(1, "start -m db");
+    assert_equal(site, own);
+    assert!(contents(site, 1, own).contains("file"), "what was written alone is there");
+}
+
+/// A mirror without replication whose scripts are limited to a second each.
+fn application(service: &str) -> ModuleSpec {
+    let userconfig = format!(
+        "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"off\" quorum=\"none\" {service}>\
+         <heart pulse=\"100ms\" timeout=\"3000ms\"><heartbeat name=\"net0\"/></heart>\
+         <user nicestoptimeout=\"1s\" forcestoptimeout=\"1s\"/></service></safe>"
+    );
+    ModuleSpec { name: "app".to_owned(), userconfig, scripts: Vec::new() }
+}
+
+#[test]
+fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
+    need::root();
+    need::programs(&["pgrep"]);
+    let mut site = OperatedCluster::build(|place| {
+        let modules = vec![application("onstartfailure=\"stop\"")];
+        two_nodes(&place.join("data"), modules)
+    });
+    let bin = site.cluster.state_dir(0).join("active/app/bin");
+    let script = |name: &str, text: Option<&str>, mode: u32| {
+        let path = bin.join(name);
+        let _ = std::fs::remove_file(&path);
+        if let Some(text) = text {
+            std::fs::write(&path, text).expect("written");
+            let mode = std::fs::Permissions::from_mode(mode);
+            std::fs::set_permissions(&path, mode).expect("it was written");
+        }
+    };
+    site.start(0);
+
+    // Missing: there is nothing to start, and the log says so.
+    site.orders(0, "prim -m app");
+    site.reaches(0, "app", &[State::Alone]);
+    site.says(0, "log -A -m app", &["Script start_prim absent"]);
+    site.havre(0, "stop -m app");
+    site.reaches(0, "app", &[State::Stop]);
+
+    // Failing, not executable, without its interpreter: the module stops and tells.
+    for (text, mode, words) in [
+        ("#!/bin/sh\nexit 3\n", 0o755, "start_prim exit status 3"),
+        ("#!/bin/sh\nexit 0\n", 0o644, "is not executable: run `chmod +x"),
+        ("#!/bin/sh\r\nexit 0\n", 0o755, "dos2unix"),
+    ] {
+        script("start_prim", Some(text), mode);
+        site.orders(0, "prim -m app");
+        site.says(0, "log -m app", &[words]);
+        site.reaches(0, "app", &[State::Stop]);
+        site.says(0, "log -m app", &["Action stop called by start_prim: start_prim failed"]);
+    }
+
+    // Hanging at the stop: killed at its limit, again by force, and then the module is stopped.
+    script("start_prim", None, 0);
+    script("stop_prim", Some("#!/bin/sh\nsleep 600\n"), 0o755);
+    site.orders(0, "prim -m app");
+    site.reaches(0, "app", &[State::Alone]);
+    site.havre(0, "stop -m app");
+    site.reaches(0, "app", &[State::Stop]);
+    site.says(0, "log -m app", &["stop_prim took too long and was killed"]);
+
+    // Hanging at the start: shown as such, and `forcestop` ends it.
+    script("start_prim", Some("#!/bin/sh\nsleep 600\n"), 0o755);
+    site.orders(0, "prim -m app");
+    site.says(0, "state", &["ALONE Transient"]);
+    let forced = site.havre(0, "forcestop -m app");
+    assert!(forced.ok, "{forced:?}");
+    site.reaches(0, "app", &[State::Stop]);
+    let left = site.shell(0, "pgrep -fx 'sleep 600' || true");
+    assert_eq!(left, "", "what a script began is left");
+}

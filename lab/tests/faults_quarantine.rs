@@ -1,0 +1,103 @@
+//! Real daemons never destroy files that they did not replicate, and report them until somebody
+//! acknowledges them. Needs root.
+
+use std::{fs, path::Path, time::Duration};
+
+use havre_core::{effect::ModuleOrder, status::State};
+use havre_lab::{
+    demo,
+    machines::pair::{LaboratoryPair, WITNESS},
+};
+
+use crate::{
+    console_support::{Browser, add_account, comes_true, url},
+    need,
+    support::program,
+};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const PHOTOS: usize = 30;
+
+/// A pair that never ran, with 30 MiB of photos on its second node only.
+fn pair_with_photos(directory: &Path) -> LaboratoryPair {
+    let spec = demo::spec(directory, program()).expect("a module");
+    let pair = LaboratoryPair::build(directory, program(), spec).expect("a laboratory");
+    for number in 0..PHOTOS {
+        let photo = fs::File::create(pair.disk(1).join(format!("photo{number}")));
+        photo.and_then(|file| file.set_len(1 << 20)).expect("room");
+    }
+    pair
+}
+
+/// Makes the node without the photos the primary.
+fn start_the_wrong_way(pair: &mut LaboratoryPair) {
+    for node in [WITNESS, 0, 1] {
+        pair.cluster.start(node).expect("the daemon starts");
+    }
+    for node in [0, 1] {
+        pair.wait_for(node, State::Stop, LIMIT).expect("it answers");
+    }
+    let prim = ModuleOrder::Prim { full_resync: false, force: false };
+    pair.bring_to(0, State::Alone, prim).expect("it serves");
+    pair.order(1, ModuleOrder::Start).expect("it starts");
+}
+
+#[track_caller]
+fn until_said(pair: &LaboratoryPair, node: usize, command: &[&str], words: &str) {
+    let said = || pair.cluster.havre(node, command).unwrap_or_default();
+    assert!(comes_true(|| said().contains(words)), "{words:?} is missing in:\n{}", said());
+}
+
+#[test]
+fn an_initial_sync_onto_a_full_directory_asks_quarantines_and_is_reported() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut pair = pair_with_photos(directory.path());
+    start_the_wrong_way(&mut pair);
+    for node in [0, 1] {
+        until_said(&pair, node, &["state"], "holds 30 files (30.0 MiB) on the secondary");
+    }
+    assert!(pair.disk(1).join("photo0").exists());
+    assert!(pair.cluster.havre(0, &["quarantine", "confirm"]).is_err(), "the primary asks nothing");
+    pair.cluster.havre(0, &["-H", "node2", "quarantine", "confirm"]).expect("it is accepted");
+    pair.wait_until_whole(LIMIT).expect("both serve");
+
+    until_said(&pair, 0, &["state"], "30 file(s) of node2 are quarantined");
+    until_said(&pair, 0, &["state", "--json"], "\"protection\": \"protected\"");
+    until_said(&pair, 1, &["log", "-m", "demo"], "Quarantined 30 file(s)");
+    until_said(&pair, 1, &["quarantine", "list"], "1.0 MiB  photo29");
+    let log = pair.cluster.havre(1, &["log", "-m", "demo"]).expect("a log");
+    assert!(!log.contains("Split brain"), "{log}");
+
+    // The files can be listed on a primary too, whose directory is behind a mount.
+    pair.order(0, ModuleOrder::Swap).expect("a switchover");
+    pair.wait_for(1, State::Prim, LIMIT).expect("it takes over");
+    until_said(&pair, 1, &["quarantine", "list"], "photo29");
+    until_said(&pair, 1, &["quarantine", "acknowledge"], "");
+    until_said(&pair, 0, &["state"], "Your application is protected. ");
+    until_said(&pair, 1, &["quarantine", "list"], "30 files, acknowledged");
+}
+
+#[test]
+fn the_console_stays_amber_and_lists_the_files_until_they_are_acknowledged() {
+    need::browser();
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut pair = pair_with_photos(directory.path());
+    let browser = Browser::start(&mut pair.cluster);
+    start_the_wrong_way(&mut pair);
+    let password = add_account(&pair.cluster, "carl", "control");
+    let page = browser.window(&url(&pair.cluster, 0, "/"));
+    page.sign_in("carl", &password);
+    let link = "a[href='/modules/demo/quarantine']";
+    page.wait_for(link);
+    page.click(link);
+    page.wait_for_text("on node2 (30 file(s), 30");
+    page.inspect("quarantine-question");
+    page.click("button.danger");
+    page.wait_for("#verdict.warn[data-protection=protected]");
+    page.click(link);
+    page.wait_for_text("photo29");
+    page.inspect("quarantine-files");
+    page.click("form[action$=acknowledge] button");
+    page.wait_for("#verdict.ok[data-protection=protected]");
+}

@@ -1,0 +1,254 @@
+//! The mount outlives its daemon: applications see a pause, no error and no lost data.
+
+use std::{
+    fs,
+    io::{Read, Seek, SeekFrom, Write},
+    path::Path,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    thread,
+    time::Duration,
+};
+
+use havre_linux::storage::holder::HolderClient;
+use rustix::fs::{CWD, RenameFlags};
+
+use crate::{
+    fs_support::{ServedDirectory, assert_same_trees, pair, temporary, wait_for},
+    need,
+};
+
+const CRASHES: u32 = 5;
+/// Steps that each application completes at least between two crashes.
+const STEPS: u64 = 3;
+
+/// Writes numbered blocks, each made safe and read back.
+fn write_blocks(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
+    let mut file = fs::OpenOptions::new()
+        .create_new(true)
+        .read(true)
+        .write(true)
+        .open(top.join("blocks"))
+        .expect("create");
+    let mut count = 0u64;
+    while !stop.load(Ordering::Relaxed) {
+        let block = [(count % 251) as u8; 4096];
+        file.seek(SeekFrom::Start(count * 4096)).expect("seek");
+        file.write_all(&block).expect("write");
+        file.sync_data().expect("sync");
+        let mut back = [0; 4096];
+        file.seek(SeekFrom::Start(count / 2 * 4096)).expect("seek");
+        file.read_exact(&mut back).expect("read");
+        assert_eq!(back, [(count / 2 % 251) as u8; 4096], "block {}", count / 2);
+        count += 1;
+        done.store(count, Ordering::Relaxed);
+    }
+    count
+}
+
+/// Creates, links, renames and removes names. A step that a restart repeats or loses gives an error
+/// here.
+fn change_names(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
+    let mut round = 0;
+    let directory = top.join("names");
+    fs::create_dir(&directory).expect("mkdir");
+    fs::write(directory.join("left"), "left 0").expect("write");
+    fs::write(directory.join("right"), "right 0").expect("write");
+    while !stop.load(Ordering::Relaxed) {
+        round += 1;
+        let at = |name: &str| directory.join(format!("{name}-{round}"));
+        fs::create_dir(at("d")).expect("mkdir");
+        fs::OpenOptions::new()
+            .create_new(true)
+            .write(true)
+            .open(at("d").join("f"))
+            .expect("create")
+            .write_all(b"content")
+            .expect("write");
+        fs::hard_link(at("d").join("f"), at("l")).expect("link");
+        std::os::unix::fs::symlink("l", at("s")).expect("symlink");
+        fs::rename(at("d").join("f"), at("r")).expect("rename");
+        fs::remove_dir(at("d")).expect("rmdir");
+        assert_eq!(fs::read(at("r")).expect("read"), b"content");
+        fs::remove_file(at("r")).expect("unlink");
+        fs::remove_file(at("s")).expect("unlink");
+        fs::remove_file(at("l")).expect("unlink");
+        let (left, right) = (directory.join("left"), directory.join("right"));
+        rustix::fs::renameat_with(CWD, &left, CWD, &right, RenameFlags::EXCHANGE)
+            .expect("exchange");
+        let expected = if round % 2 == 1 { "right 0" } else { "left 0" };
+        assert_eq!(fs::read_to_string(&left).expect("read"), expected, "round {round}");
+        done.store(round, Ordering::Relaxed);
+    }
+    round
+}
+
+/// Writes to files whose last name has been removed, and reads them back.
+fn use_nameless(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
+    let mut round = 0u64;
+    while !stop.load(Ordering::Relaxed) {
+        let path = top.join(format!("gone-{round}"));
+        let mut file = fs::OpenOptions::new()
+            .create_new(true)
+            .read(true)
+            .write(true)
+            .open(&path)
+            .expect("create");
+        file.write_all(&[round as u8; 5000]).expect("write");
+        fs::remove_file(&path).expect("unlink");
+        for _ in 0..20 {
+            file.write_all(&[round as u8; 5000]).expect("write");
+            file.sync_data().expect("sync");
+            thread::sleep(Duration::from_millis(1));
+        }
+        let mut back = Vec::new();
+        file.seek(SeekFrom::Start(0)).expect("seek");
+        file.read_to_end(&mut back).expect("read");
+        assert_eq!(back, [round as u8; 105_000], "round {round}");
+        round += 1;
+        done.store(round, Ordering::Relaxed);
+    }
+    round
+}
+
+/// Sends signals without effect to every thread of this process, also while a thread waits for a
+/// request that a killed daemon had taken.
+fn disturb(stop: &AtomicBool) {
+    extern "C" fn nothing(_: libc::c_int) {}
+    let nothing: extern "C" fn(libc::c_int) = nothing;
+    // SAFETY: the handler does nothing, which is safe at any time.
+    unsafe { libc::signal(libc::SIGUSR1, nothing as libc::sighandler_t) };
+    while !stop.load(Ordering::Relaxed) {
+        for thread in fs::read_dir("/proc/self/task").expect("the list of threads") {
+            let name = thread.expect("an entry").file_name();
+            let number: i32 = name.to_string_lossy().parse().expect("a number");
+            // SAFETY: no memory is involved; a thread that has ended gets nothing.
+            unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), number, libc::SIGUSR1) };
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[track_caller]
+fn survive(mode: &str) {
+    need::root();
+    let top = temporary();
+    let (mounted, plain) = pair(top.path()).expect("fresh directories");
+    let socket = top.path().join("holder");
+    let served = ServedDirectory::start_held(&mounted, mode, &socket);
+    let stop = AtomicBool::new(false);
+    let done: [AtomicU64; 3] = Default::default();
+    let (blocks, rounds) = thread::scope(|scope| {
+        let blocks = scope.spawn(|| write_blocks(&mounted, &stop, &done[0]));
+        let names = scope.spawn(|| change_names(&mounted, &stop, &done[1]));
+        let nameless = scope.spawn(|| use_nameless(&mounted, &stop, &done[2]));
+        scope.spawn(|| disturb(&stop));
+        let go_on = || {
+            let before = done.each_ref().map(|count| count.load(Ordering::Relaxed));
+            let failed = || [&blocks, &names, &nameless].iter().any(|each| each.is_finished());
+            wait_for("every application's progress", || {
+                let now = done.each_ref().map(|count| count.load(Ordering::Relaxed));
+                failed() || (0..3).all(|index| now[index] >= before[index] + STEPS)
+            });
+        };
+        for _ in 0..CRASHES {
+            go_on();
+            served.crash();
+        }
+        go_on();
+        stop.store(true, Ordering::Relaxed);
+        let joined = (blocks.join(), names.join(), nameless.join());
+        let ok = "no application saw an error";
+        joined.2.expect(ok);
+        (joined.0.expect(ok), joined.1.expect(ok))
+    });
+    let client = HolderClient::connect(&socket).expect("the holder runs");
+    let kept = client.fetch(&mounted).expect("fetch").expect("the mount is held");
+    assert!(kept.orphans.len() <= 2, "files that are gone are let go: {}", kept.orphans.len());
+    drop(kept);
+    drop(served);
+    // The expected tree, made in the plain directory.
+    let data: Vec<u8> = (0..blocks).flat_map(|block| [(block % 251) as u8; 4096]).collect();
+    fs::write(plain.join("blocks"), data).expect("write");
+    fs::create_dir(plain.join("names")).expect("mkdir");
+    let (left, right) = if rounds % 2 == 1 { ("right", "left") } else { ("left", "right") };
+    fs::write(plain.join("names").join(left), "left 0").expect("write");
+    fs::write(plain.join("names").join(right), "right 0").expect("write");
+    assert_same_trees(&mounted, &plain);
+}
+
+#[test]
+fn applications_see_no_error_when_the_daemon_is_killed_with_write_back() {
+    survive("back");
+}
+
+#[test]
+fn applications_see_no_error_when_the_daemon_is_killed_with_write_through() {
+    survive("through");
+}
+
+#[test]
+fn applications_see_no_error_when_the_daemon_is_killed_with_parallel_direct_writes() {
+    survive("parallel-back");
+}
+
+#[test]
+fn a_daemon_that_is_killed_while_it_collects_the_cache_makes_way_for_the_next() {
+    need::root();
+    let top = temporary();
+    let (mounted, _) = pair(top.path()).expect("fresh directories");
+    let served = ServedDirectory::start_held(&mounted, "ending-back", &top.path().join("holder"));
+    let mut file = fs::File::create(mounted.join("open")).expect("create");
+    file.write_all(b"cached").expect("write");
+    let order = mounted.with_file_name("end");
+    fs::write(&order, "").expect("write");
+    wait_for("the collector's write", || {
+        !order.exists() && !order.with_extension("taken").exists()
+    });
+    served.crash();
+    file.sync_all().expect("the next server answers");
+    drop((file, served));
+    assert_eq!(fs::read(mounted.join("open")).expect("read"), b"cached");
+}
+
+/// Uses every request about names. Returns open files that have lost two names each.
+fn lose_names(directory: &Path) -> std::io::Result<Vec<fs::File>> {
+    let at = |name: &str| directory.join(name);
+    fs::create_dir(directory)?;
+    std::os::unix::fs::symlink("nowhere", at("link"))?;
+    let mut open = Vec::new();
+    for name in ["removed", "replaced"] {
+        open.push(fs::File::create_new(at(name))?);
+        fs::hard_link(at(name), at(&format!("{name} too")))?;
+    }
+    fs::rename(at("link"), at("replaced"))?;
+    rustix::fs::renameat_with(CWD, at("removed"), CWD, at("replaced"), RenameFlags::EXCHANGE)?;
+    for name in ["replaced", "removed", "removed too", "replaced too"] {
+        fs::remove_file(at(name))?;
+    }
+    fs::remove_dir(directory)?;
+    Ok(open)
+}
+
+#[test]
+fn the_daemon_may_be_killed_before_each_write_to_its_table_and_each_reply() {
+    need::root();
+    need::programs(&["strace"]);
+    let top = temporary();
+    let (mounted, _) = pair(top.path()).expect("fresh directories");
+    let served = ServedDirectory::start_held(&mounted, "back", &top.path().join("holder"));
+    let mut errors = Vec::new();
+    for call in ["pwrite64", "writev"] {
+        let crashes = (1..).take_while(|nth| {
+            let mut open = Ok(Vec::new());
+            let work = || open = lose_names(&mounted.join(format!("{call} {nth}")));
+            let crashed = served.crash_before(call, *nth, work);
+            // Descriptors that this server has open would hide what its table lacks.
+            served.crash();
+            let used = open.and_then(|open| open.iter().try_for_each(|file| file.set_len(1)));
+            errors.extend(used.err().map(|error| format!("{call} {nth}: {error}")));
+            crashed
+        });
+        assert!(crashes.count() > 10, "the server uses {call}");
+    }
+    assert!(errors.is_empty(), "{errors:#?}");
+}

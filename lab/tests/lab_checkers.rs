@@ -1,0 +1,265 @@
+//! Checkers on real daemons: programs that hang, flood or loop, another node's module under TLS,
+//! addresses that vanish or are taken. Needs root.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use havre_core::{effect::ModuleOrder, resource::ResourceState, status::State};
+use havre_lab::machines::cluster::{Cluster, ClusterSpec, ModuleSpec};
+use havre_linux::network::{
+    interface::{self, InterfaceAddress},
+    netlink::{Netlink, NetlinkFamily},
+};
+
+use crate::{
+    need,
+    site::{LIMIT, OperatedCluster},
+};
+
+const POLL: Duration = Duration::from_millis(50);
+/// Most memory that a daemon may use while checkers flood it with output.
+const MEMORY_MAX_KIB: u64 = 150 * 1024;
+
+/// Nodes `a` and `b` with these modules, each in every node; only the daemons of `started` run.
+fn site(modules: Vec<ModuleSpec>, started: usize) -> OperatedCluster {
+    need::root();
+    let mut site = OperatedCluster::build(|_| ClusterSpec {
+        nodes: vec!["a".to_owned(), "b".to_owned()],
+        others: vec!["thief".to_owned()],
+        networks: 1,
+        modules,
+        ..ClusterSpec::default()
+    });
+    (0..started).for_each(|node| site.start(node));
+    site
+}
+
+/// A module of one node with these elements and scripts.
+fn light(name: &str, elements: &str, scripts: &[(&str, &str)]) -> ModuleSpec {
+    let userconfig = format!(
+        "<!DOCTYPE safe>\n<safe><service mode=\"light\" boot=\"on\" maxloop=\"100\">\
+         <user><var name=\"VALUE\" value=\"first\"/></user>{elements}\
+         <failover period=\"100ms\" handle_time=\"200ms\"/></service></safe>"
+    );
+    let nothing = [("start_both", "exit 0"), ("stop_both", "exit 0")];
+    let text = |(name, text): &(&str, &str)| ((*name).to_owned(), format!("#!/bin/sh\n{text}\n"));
+    ModuleSpec {
+        name: name.to_owned(),
+        userconfig,
+        scripts: nothing.iter().chain(scripts).map(text).collect(),
+    }
+}
+
+impl OperatedCluster {
+    /// State of a resource of a module, and what was found.
+    fn resource(&self, module: &str, name: &str) -> Option<(ResourceState, String)> {
+        let status = self.cluster.status(0, module)?;
+        let found = status.checks.resources.iter().find(|r| r.name.to_string() == name)?;
+        Some((found.state, found.detail.clone()))
+    }
+
+    /// How often the module was started on the first node.
+    fn starts(&self, module: &str) -> u64 {
+        self.cluster.status(0, module).map_or(0, |status| status.starts)
+    }
+
+    #[track_caller]
+    fn until_resource(&self, module: &str, name: &str, state: ResourceState) -> String {
+        let mut last = None;
+        let found = soon(|| {
+            last = self.resource(module, name);
+            last.as_ref().is_some_and(|(is, _)| *is == state)
+        });
+        assert!(found, "{name} is {last:?} instead of {state}");
+        last.map(|(_, detail)| detail).unwrap_or_default()
+    }
+
+    fn var(&self, module: &str) -> PathBuf {
+        self.cluster.state_dir(0).join("var").join(module)
+    }
+}
+
+fn soon(mut done: impl FnMut() -> bool) -> bool {
+    let begun = Instant::now();
+    while !done() {
+        if begun.elapsed() > LIMIT {
+            return false;
+        }
+        std::thread::sleep(POLL);
+    }
+    true
+}
+
+fn text_of(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+const PROGRAMS: &str = "<check>\
+    <custom ident=\"hang\" when=\"both\" exec=\"hang\" interval=\"1\" timeout=\"1\"/>\
+    <custom ident=\"flood\" when=\"both\" exec=\"flood\" interval=\"1\" timeout=\"2\"/>\
+    <custom ident=\"loop\" when=\"both\" exec=\"loop\" interval=\"1\" timeout=\"10\"/></check>";
+
+/// A checker that never ends, as SafeKit's do: it notes the variable's value, and then sets its
+/// resource once a second.
+const LOOP: &str = "echo \"$$ $VALUE\" >>\"$SAFEUSERVAR/lives\"\n\
+    while :; do \"$SAFE/safekit\" set -m \"$1\" -r \"$2\" -v up; sleep 1; done";
+
+#[test]
+fn programs_that_hang_or_flood_are_bounded_and_one_that_loops_lives_until_the_next_configuration() {
+    let scripts = [
+        ("hang", "echo $$ >>\"$SAFEUSERVAR/hangs\"; exec sleep 86399"),
+        ("flood", "exec yes 'a line that nobody will ever want to read'"),
+        ("loop", LOOP),
+    ];
+    let site = site(vec![light("app", PROGRAMS, &scripts)], 1);
+    site.reaches(0, "app", &[State::Up]);
+    let hung = site.until_resource("app", "custom.hang", ResourceState::Down);
+    assert_eq!(hung, "no answer within 1000 ms");
+    site.until_resource("app", "custom.flood", ResourceState::Down);
+    site.until_resource("app", "custom.loop", ResourceState::Up);
+
+    // The one that hung is killed before it is started again.
+    let hangs = site.var("app").join("hangs");
+    assert!(soon(|| text_of(&hangs).lines().count() >= 4), "{}", text_of(&hangs));
+    let daemon = site.cluster.daemon_pid(0).expect("it runs");
+    let sleepers = || {
+        let all = fs::read_dir("/proc").expect("/proc").flatten();
+        let own = fs::read_link(format!("/proc/{daemon}/ns/pid")).expect("a namespace");
+        all.filter(|entry| text_of(&entry.path().join("cmdline")).contains("86399"))
+            .filter(|entry| fs::read_link(entry.path().join("ns/pid")).ok() == Some(own.clone()))
+            .count()
+    };
+    assert!(sleepers() <= 1, "{} programs hang", sleepers());
+    let status = text_of(&PathBuf::from(format!("/proc/{daemon}/status")));
+    let memory = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let memory = memory.and_then(|text| text.split_whitespace().next()?.parse::<u64>().ok());
+    assert!(memory.is_some_and(|kib| kib < MEMORY_MAX_KIB), "{memory:?} KiB");
+    let log = site.cluster.state_dir(0).join("log/app.jsonl");
+    assert!(text_of(&log).len() < 200_000, "the log holds what was flooded");
+    assert!(!text_of(&log).contains("ever want to read"), "the log holds what was flooded");
+
+    // One that loops lives on, longer than any other program may run.
+    let lives = site.var("app").join("lives");
+    assert_eq!(text_of(&lives).lines().count(), 1, "{}", text_of(&lives));
+    assert!(text_of(&lives).trim().ends_with("first"));
+    let conf = site.cluster.state_dir(0).join("modules/app/conf/userconfig.xml");
+    fs::write(&conf, text_of(&conf).replace("first", "second")).expect("written");
+    let starts = site.starts("app");
+    // A new value of a variable is applied without a stop of the module.
+    site.does(0, "config -m app --local");
+    assert!(soon(|| text_of(&lives).lines().count() > 1), "it is started again");
+    let again = text_of(&lives);
+    assert!(again.lines().nth(1).is_some_and(|line| line.ends_with("second")), "{again}");
+    assert_eq!(site.starts("app"), starts, "the application goes on");
+}
+
+const WATCHED: &str = "<errd polltimer=\"2s\">\
+    <proc name=\"secapp\" atleast=\"1\" class=\"both\" action=\"mend\"/></errd>";
+/// Starts a program of that name in the background and notes its process ID.
+const RUN: &str = "cp \"$(command -v sleep)\" \"$SAFEUSERVAR/secapp\" 2>/dev/null\n\
+    \"$SAFEUSERVAR/secapp\" 86397 &\necho $! >>\"$SAFEUSERVAR/pids\"";
+/// An unprivileged user's program of the same name.
+const STRANGER: &str = "printf secapp >/proc/self/comm; while :; do sleep 1; done";
+
+#[test]
+fn a_handler_starts_the_application_again_once_and_a_stranger_does_not_hide_its_death() {
+    need::programs(&["setpriv"]);
+    let modules = vec![light("app", WATCHED, &[("start_both", RUN), ("mend", RUN)])];
+    let site = site(modules, 1);
+    site.reaches(0, "app", &[State::Up]);
+    site.until_resource("app", "proc.secapp", ResourceState::Up);
+    let mut nobody = Command::new("setpriv");
+    nobody.args(["--reuid=65534", "--clear-groups", "sh", "-c", STRANGER]).stdin(Stdio::null());
+    let mut stranger = site.cluster.spawn(0, &mut nobody).expect("setpriv is installed");
+    let name = PathBuf::from(format!("/proc/{}/comm", stranger.id()));
+    assert!(soon(|| text_of(&name).trim() == "secapp"), "{}", text_of(&name));
+
+    let daemon = site.cluster.daemon_pid(0).expect("it runs");
+    fs::write(format!("/proc/{daemon}/oom_score_adj"), "300").expect("root may do it");
+    let pids = site.var("app").join("pids");
+    for repairs in 1..=2 {
+        let last = text_of(&pids).lines().last().map(str::to_owned).expect("it was started");
+        let kill = format!("kill -KILL {last}");
+        let mut command = Command::new("sh");
+        let killed = site.cluster.spawn(0, command.args(["-c", &kill]));
+        assert!(killed.and_then(|mut child| child.wait()).expect("a shell").success());
+        assert!(soon(|| text_of(&pids).lines().count() > repairs), "its death is not seen");
+        site.until_resource("app", "proc.secapp", ResourceState::Up);
+    }
+    // Long enough for another start to show: nothing more is started beside it.
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(text_of(&pids).lines().count(), 3, "{}", text_of(&pids));
+    assert_eq!(site.starts("app"), 1, "the handler has repaired it");
+    let all = fs::read_dir("/proc").expect("/proc").flatten().map(|entry| entry.path());
+    let own = all.filter(|p| text_of(&p.join("cmdline")).ends_with("secapp\u{0}86397\u{0}"));
+    let scores: Vec<String> = own.map(|p| text_of(&p.join("oom_score_adj"))).collect();
+    assert_eq!(scores, ["0\n"], "it runs, and is no more precious than other programs");
+    stranger.kill().and_then(|()| stranger.wait()).expect("it ran all the time");
+}
+
+#[test]
+fn a_module_of_another_node_is_watched_under_tls_and_its_restart_is_seen() {
+    let elements = "<check><module ident=\"db\" name=\"db\">\
+        <to addr=\"10.77.0.2\" secure=\"on\" interval=\"1\"/></module></check>";
+    let modules = vec![light("front", elements, &[]), light("db", "", &[])];
+    let site = site(modules, 2);
+    site.reaches(0, "front", &[State::Up]);
+    site.until_resource("front", "module.db", ResourceState::Up);
+    let starts = site.starts("front");
+    let order = |order| {
+        site.cluster.order(1, "db", order).expect("it is accepted");
+    };
+    order(ModuleOrder::Restart);
+    assert!(soon(|| site.starts("front") > starts), "a stopstart follows");
+    order(ModuleOrder::Stop);
+    site.until_resource("front", "module.db", ResourceState::Down);
+    let waits = || site.cluster.status(0, "front").is_some_and(|s| s.state == State::Wait);
+    assert!(soon(waits), "it waits");
+    order(ModuleOrder::Start);
+    site.reaches(0, "front", &[State::Up]);
+}
+
+#[test]
+fn an_address_that_vanishes_or_that_another_host_has_too_is_down() {
+    let addr: std::net::IpAddr = "10.77.0.77".parse().expect("an address");
+    let elements = "<check><ip ident=\"own\" when=\"both\">\
+        <to addr=\"10.77.0.77\" interval=\"1\"/></ip></check>";
+    let mut site = site(vec![light("app", elements, &[])], 0);
+    let change = |cluster: &Cluster, machine: usize, set: bool| {
+        let changed = cluster.lab().machine(machine).in_network(|| {
+            let mut netlink = Netlink::open(NetlinkFamily::Route)?;
+            let cards = interface::interfaces(&mut netlink)?;
+            let card = cards.iter().find(|card| card.name == "net0").expect("every machine's");
+            let address = InterfaceAddress { index: card.index, addr, prefix: 24 };
+            if set {
+                interface::set_address_for_ever(&mut netlink, address)
+            } else {
+                interface::remove_address(&mut netlink, address).map(drop)
+            }
+        });
+        changed.expect("the kernel obeys");
+    };
+    change(&site.cluster, 0, true);
+    site.start(0);
+    site.reaches(0, "app", &[State::Up]);
+    site.until_resource("app", "ip.own", ResourceState::Up);
+    let mut starts = site.starts("app");
+
+    change(&site.cluster, 0, false);
+    assert!(soon(|| site.starts("app") > starts), "a stopstart follows");
+    change(&site.cluster, 0, true);
+    site.until_resource("app", "ip.own", ResourceState::Up);
+    starts = site.starts("app");
+
+    let thief = site.cluster.machine_named("thief").expect("built above");
+    change(&site.cluster, thief, true);
+    let detail = site.until_resource("app", "ip.own", ResourceState::Down);
+    assert!(detail.contains("answers for 10.77.0.77, too"), "{detail}");
+    assert!(soon(|| site.starts("app") > starts), "a stopstart follows");
+    change(&site.cluster, thief, false);
+    site.until_resource("app", "ip.own", ResourceState::Up);
+}

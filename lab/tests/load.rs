@@ -1,0 +1,32 @@
+//! How much of the machine each test takes, which decides how many run side by side.
+
+use havre_harness::TestLoad;
+
+/// Beginnings of test names. The first match applies, and other tests are [`TestLoad::Moderate`].
+const LOADS: [(&str, TestLoad); 20] = [
+    ("console_access::a_browser_that_trusts", TestLoad::Exclusive),
+    ("farm_filter::a_table_is_switched_in_less_than", TestLoad::Exclusive),
+    ("farm_share::each_client_is_answered", TestLoad::Exclusive),
+    ("block_iscsi::the_suite_of_libiscsi", TestLoad::Busy),
+    ("filter_kernel::", TestLoad::Busy),
+    ("lab_scenarios::acceptance_tests_of_checkers", TestLoad::Busy),
+    ("lab_scenarios::every_file_about_checkers", TestLoad::Exclusive),
+    ("pair_address::", TestLoad::Busy),
+    ("site_applications::a_guest", TestLoad::Busy),
+    ("site_many::", TestLoad::Busy),
+    ("site_packages::", TestLoad::Busy),
+    ("volume_", TestLoad::Busy),
+    ("block_pair::", TestLoad::Waiting),
+    ("farm_filter::", TestLoad::Waiting),
+    ("faults_", TestLoad::Waiting),
+    ("health", TestLoad::Waiting),
+    ("lab::", TestLoad::Waiting),
+    ("lab_", TestLoad::Waiting),
+    ("pair_restart::", TestLoad::Waiting),
+    ("wine_", TestLoad::Exclusive),
+];
+
+pub(crate) fn of_test(name: &str) -> TestLoad {
+    let found = LOADS.iter().find(|(beginning, _)| name.starts_with(beginning));
+    found.map_or(TestLoad::Moderate, |(_, load)| *load)
+}

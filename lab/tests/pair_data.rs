@@ -1,0 +1,147 @@
+//! Real daemons, a replicated directory and an application that makes each record durable: no
+//! acknowledged record is lost, whatever kills the primary. Needs root.
+//!
+//! `HAVRE_ROUNDS=50` runs more rounds than the one that each fault gets otherwise.
+//! `HAVRE_OTHER_RELEASE=PROGRAM` names a program of another release, from which a pair is updated.
+
+use std::{
+    net::SocketAddr,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use havre_core::status::State;
+use havre_lab::{
+    demo::{spec, workload::Workload},
+    ledger,
+    machines::pair::LaboratoryPair,
+};
+
+use crate::{
+    need,
+    support::{HolderWatch, program, rounds},
+};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Hurts the primary under load, heals it, and reads every acknowledged record back.
+fn nothing_is_lost(
+    hurt: impl Fn(&mut LaboratoryPair, usize),
+    heal: impl Fn(&mut LaboratoryPair, usize),
+) {
+    need::root();
+    let program = program();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let spec = spec(directory.path(), program).expect("a new directory");
+    let mut pair =
+        LaboratoryPair::build(directory.path(), program, spec).expect("root may build a pair");
+    pair.start_all().expect("the pair starts");
+    let address: SocketAddr = (pair.virtual_address(), havre_lab::demo::PORT).into();
+    let place = pair.cluster.lab().client_namespace().expect("a copy of a descriptor");
+    let workload = Workload::start(place, address);
+    let watch = HolderWatch::start(&pair);
+    let mut faults = Vec::new();
+    for round in 0..rounds() {
+        assert!(workload.wait_for(100, LIMIT), "round {round}: nobody answers before the fault");
+        let primary = pair.wait_until_whole(LIMIT).expect("both serve");
+        faults.push(Instant::now());
+        hurt(&mut pair, primary);
+        pair.wait_for_one_of(1 - primary, &[State::Alone, State::Prim], LIMIT)
+            .expect("the other node takes over");
+        assert!(workload.wait_for(100, LIMIT), "round {round}: nobody answers after the fault");
+        heal(&mut pair, primary);
+        pair.wait_until_whole(LIMIT).expect("both serve");
+    }
+    let seen = workload.stop();
+    let looks = watch.end();
+    let found = pair
+        .cluster
+        .lab()
+        .as_client(|| ledger::LedgerClient::connect(address, Duration::from_secs(10))?.read())
+        .expect("the application can be read back");
+    let lost: Vec<u64> = seen.lost(&found).collect();
+    assert!(lost.is_empty(), "{} of {} lost: {lost:?}", lost.len(), seen.acknowledged.len());
+    assert!(seen.acknowledged.len() >= 200, "{} acknowledged", seen.acknowledged.len());
+    faults.push(Instant::now());
+    let gaps: Vec<u128> = (faults.windows(2))
+        .map(|round| seen.longest_gap_between(round[0], round[1]).as_millis())
+        .collect();
+    let acknowledged = seen.acknowledged.len();
+    eprintln!(
+        "{acknowledged} acknowledged, 0 lost, gaps {gaps:?} ms, {looks} looks at the address"
+    );
+}
+
+#[test]
+fn no_acknowledged_record_is_lost_when_everything_on_the_primary_is_killed() {
+    nothing_is_lost(
+        |pair, primary| pair.cluster.power_off(primary).expect("the machine can be killed"),
+        |pair, primary| pair.cluster.revive(primary).expect("the machine starts again"),
+    );
+}
+
+#[test]
+fn no_acknowledged_record_is_lost_when_the_cable_of_the_primary_is_cut() {
+    nothing_is_lost(
+        |pair, primary| pair.cluster.lab().isolate(primary, 0).expect("it is cut"),
+        |pair, primary| pair.cluster.lab().repair(primary, 0).expect("it is repaired"),
+    );
+}
+
+#[test]
+fn no_acknowledged_record_is_lost_when_the_daemon_of_the_primary_is_stopped() {
+    nothing_is_lost(
+        |pair, primary| pair.cluster.freeze_daemon(primary, true).expect("the daemon runs"),
+        |pair, primary| pair.cluster.freeze_daemon(primary, false).expect("the daemon exists"),
+    );
+}
+
+/// Runs `havre lab ...`, which prints what is wrong and how to repeat it.
+#[track_caller]
+fn lab_says_that_all_is_right(words: &[&str]) {
+    need::disks();
+    let mut command = Command::new(program());
+    let done = command.arg("lab").args(words).output().expect("the program starts");
+    let said = [done.stdout, done.stderr].concat();
+    let said = String::from_utf8_lossy(&said);
+    eprintln!("{said}");
+    assert!(done.status.success(), "havre lab {}: {}", words.join(" "), done.status);
+}
+
+#[test]
+fn power_cuts_lose_no_acknowledged_record_in_the_worst_orders() {
+    let rounds = rounds().to_string();
+    for words in [
+        // What the secondary had only received is lost with its power, and it returns first.
+        "both,at-once,second,witness,secondary-returns-first",
+        "both,resync,none,alone,two-disks",
+        "both,primary-dies-first,second,witness,again",
+    ] {
+        lab_says_that_all_is_right(&["power", "-v", "--rounds", &rounds, "--only", words]);
+    }
+}
+
+/// `havre lab store PROGRAM FILE` made the file, with the first release.
+#[test]
+fn what_the_first_release_stored_is_opened_with_every_record() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let archive = root.join("../lab/tests/pair_support/stored-format-1.tar.gz");
+    lab_says_that_all_is_right(&["open", "-v", archive.to_str().expect("ordinary characters")]);
+}
+
+/// `HAVRE_OTHER_RELEASE` names the program of the other release; without it that is a copy of this
+/// one, which lies elsewhere, as releases in folders of their own do.
+#[test]
+fn a_pair_of_another_release_is_updated_node_by_node_and_loses_nothing() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let other = std::env::var_os("HAVRE_OTHER_RELEASE").map_or_else(
+        || {
+            let copy = folder.path().join("havre-other");
+            std::fs::copy(program(), &copy).expect("there is room");
+            copy
+        },
+        Into::into,
+    );
+    lab_says_that_all_is_right(&["update", "-v", other.to_str().expect("ordinary characters")]);
+}

@@ -1,0 +1,83 @@
+//! `havre lab try` with disks that fail or hang, a start that fails and a power cut of both nodes,
+//! for a replicated directory and a block volume. Needs root, systemd, busybox, curl and qemu-io.
+
+use std::fs;
+
+use havre_runtime::packages::archive::{CONFIGURATION, Package};
+
+use crate::{
+    need,
+    site_trying::{Tried, lab_try, shipped},
+};
+
+const FAULTS: &str = "--faults failed-disk,hanging-disk,failed-start,power-cut-both";
+/// Takes the place of the service's CGI program: it stores number N in sector N of the disk.
+const ON_DISK: &str = r#"
+cat >/opt/numbers/cgi-bin/numbers <<'END'
+#!/bin/sh
+printf 'Content-Type: text/plain\r\n\r\n'
+exec 3>/run/numbers.lock && flock 3 && url=$(havre volume url -m sick) || exit
+case $QUERY_STRING in
+    '') qemu-img convert -f raw "$url" /run/numbers && tr -d '\0' </run/numbers | uniq ;;
+    *)
+        printf '%015d\n' "$QUERY_STRING" >/run/number
+        qemu-io -f raw -c "write -q -s /run/number $((QUERY_STRING * 4))k 4k" -c flush "$url" &&
+            echo ok
+        ;;
+esac
+END
+"#;
+
+/// Tries the generic mirror, in whose files some texts were replaced.
+fn tried(edits: &[(&str, &str, &str)], options: &str) -> Tried {
+    need::servers();
+    need::programs(&["busybox", "curl"]);
+    let mut package = Package::of_folder(&shipped("mirror")).expect("a module");
+    // The default of 30 s would only make the tests slower.
+    for (path, old, new) in edits.iter().chain(&[(CONFIGURATION, "<rfs", "<rfs disktimeout=\"8\"")])
+    {
+        let file = package.files.get_mut(*path).expect("the module has that file");
+        let text = String::from_utf8_lossy(&file.bytes).into_owned();
+        assert!(text.contains(old), "{path} has no {old}");
+        file.bytes = text.replace(old, new).into_bytes();
+    }
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = folder.path().join("sick.safe");
+    fs::write(&path, package.to_zip().expect("it is small")).expect("a package");
+    lab_try(&path, options)
+}
+
+#[track_caller]
+fn passes_every_fault(edits: &[(&str, &str, &str)]) {
+    let tried = tried(edits, FAULTS);
+    println!("{}", tried.said);
+    tried.ends(0, "| pass |");
+    assert_eq!(tried.said.matches(" 0  pass").count(), 6, "{}", tried.said);
+}
+
+#[test]
+fn a_directory_survives_a_sick_node() {
+    passes_every_fault(&[]);
+}
+
+#[test]
+fn a_block_volume_survives_a_sick_node() {
+    need::qemu_iscsi();
+    passes_every_fault(&[
+        (CONFIGURATION, "<rfs", "<rfs type=\"block\""),
+        (CONFIGURATION, "onstartfailure=\"stop\"", "onstartfailure=\"failover\""),
+        ("try/try.toml", "processes", "volume = \"64M\"\nprocesses"),
+        ("try/prepare", "chmod +x", &format!("{ON_DISK}chmod +x")),
+    ]);
+}
+
+#[test]
+fn a_checker_whose_class_is_never_enabled_is_named() {
+    let errd = r#"<errd><proc name="busybox" class="primary" action="restart"/></errd></service>"#;
+    let edits = [
+        (CONFIGURATION, "</service>", errd),
+        ("try/try.toml", "processes", "patience = 15\nprocesses"),
+    ];
+    let tried = tried(&edits, "--faults none");
+    tried.ends(1, "proc.busybox (its class \"primary\" was never enabled)");
+}

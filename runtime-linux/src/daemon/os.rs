@@ -1,0 +1,132 @@
+//! Linux under one agent: its timer, scripts, virtual addresses and packet filters.
+
+use std::{io, path::Path, sync::Arc};
+
+use havre_core::{
+    filter::{FilterRequest, FilterTable},
+    ids::ModuleId,
+    time::Instant,
+};
+use havre_runtime::{
+    node::{
+        daemon::DaemonContext,
+        server::{ServerSystem, on_a_thread},
+    },
+    packages::InstalledModule,
+    system::{
+        filter::FilterReader,
+        script::{ScriptLineSink, ScriptPlace},
+        store::create_private_dir,
+    },
+};
+
+use crate::{
+    daemon::clock::{self, BootTimer},
+    network::{
+        vip::{
+            AddressKeeping, AddressPermission, NodeAddresses, SharedHolders, VipSettings,
+            VirtualAddresses,
+        },
+        xdp::filters::{FilterNewsSink, PacketFilters},
+    },
+    process::{
+        probe::{self, LinuxProbes},
+        script::{self, ModuleScripts, OutputReader},
+    },
+    storage::holder,
+};
+
+/// What the modules of a node share.
+pub struct LinuxSystem {
+    filters: Arc<PacketFilters>,
+    keeping: Arc<AddressKeeping>,
+    output: Arc<OutputReader>,
+    alarm: BootTimer,
+}
+
+impl ServerSystem for LinuxSystem {
+    type Scripts = ModuleScripts;
+    type Addresses = VirtualAddresses;
+    type Probes = LinuxProbes;
+
+    const CLOCK: fn() -> Instant = clock::now;
+
+    fn start(context: &DaemonContext) -> anyhow::Result<Self> {
+        let home = NodeAddresses::of(context.peers.clone(), context.membership.node());
+        let inbox = context.inbox.clone();
+        let tell = FilterNewsSink::new(move |module, news| inbox.filter_news(module, news));
+        let filters = PacketFilters::start(&context.state_dir, tell)?;
+        Ok(Self {
+            filters: Arc::new(filters.at_home(home.clone())),
+            keeping: AddressKeeping::start(home)?,
+            output: OutputReader::start()?,
+            alarm: BootTimer::new()?,
+        })
+    }
+
+    async fn sleep_until(&self, deadline: Instant) -> io::Result<()> {
+        self.alarm.at(deadline).await
+    }
+
+    fn make_files(state_dir: &Path, module: &InstalledModule) {
+        // Each step is repeated on the agent's thread, where a failure is reported.
+        if let Some(place) = ScriptPlace::of(state_dir, module) {
+            let _ = script::make_files(&place);
+        }
+        if module.config.rfs.is_some() {
+            let _ = create_private_dir(&state_dir.join("volume").join(&module.name));
+            let socket = holder::socket_in(state_dir);
+            let _ = std::env::current_exe().and_then(|program| holder::ensure(&program, &socket));
+        }
+    }
+
+    fn scripts(&self, place: ScriptPlace, sink: ScriptLineSink) -> io::Result<ModuleScripts> {
+        ModuleScripts::new(place, Arc::clone(&self.output), sink)
+    }
+
+    fn addresses(&self, settings: VipSettings, allowed: AddressPermission) -> VirtualAddresses {
+        let known = Arc::clone(&self.filters);
+        VirtualAddresses::kept_by(Arc::clone(&self.keeping), settings)
+            .with_friends(SharedHolders::new(move |mac| known.is_friend(mac)))
+            .while_allowed(allowed)
+    }
+
+    async fn filter(
+        &self,
+        module: ModuleId,
+        request: FilterRequest,
+        addresses: Option<&VirtualAddresses>,
+    ) -> Result<(), String> {
+        let filters = Arc::clone(&self.filters);
+        if let FilterRequest::Clear = request {
+            filters.void(module);
+            return on_a_thread(move || filters.clear(module)).await;
+        }
+        let ticket = filters.ticket(module);
+        match request {
+            FilterRequest::Set(table) => {
+                addresses.into_iter().for_each(|addresses| keep_silent(addresses, &table));
+                on_a_thread(move || filters.set(module, *table, ticket)).await
+            }
+            FilterRequest::Extend { until } => filters.extend(module, until, ticket),
+            FilterRequest::Clear => unreachable!("answered above"),
+        }
+    }
+
+    fn filters(&self) -> FilterReader {
+        let filters = Arc::clone(&self.filters);
+        FilterReader::new(move |module| filters.status(module))
+    }
+
+    fn reboot() -> io::Result<()> {
+        probe::reboot()
+    }
+}
+
+/// Keeps this node from announcing addresses that another node of the farm announces.
+fn keep_silent(addresses: &VirtualAddresses, table: &FilterTable) {
+    if table.leader != Some(table.local) {
+        let all = table.interfaces.iter().flat_map(|interface| &interface.addresses);
+        all.for_each(|vip| addresses.keep_silent(vip.addr));
+    }
+}

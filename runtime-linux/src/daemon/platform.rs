@@ -1,0 +1,181 @@
+//! The daemon's Linux half: clock, signals, service manager, guard, and the modules' data paths.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use anyhow::{Context, Result};
+use havre_core::{
+    config::module::{ModuleConfig, ReplicatedKind},
+    time::Instant,
+};
+use havre_runtime::{
+    events::trace,
+    node::{
+        daemon::{ConsoleContext, DaemonContext, Platform, Ports, RunningConsole},
+        server::ServerOs,
+    },
+    volume::path::DataPathOpener,
+};
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    sync::Mutex,
+};
+use tracing::{info, warn};
+
+use crate::{
+    daemon::{clock, os::LinuxSystem, setup::LinuxMachine},
+    process::{open_files, priority, service::ServiceManager},
+    storage::volume::opening::{OpenVolume, VolumeOpener},
+};
+
+/// Linux, as the daemon sees it.
+#[derive(Debug)]
+pub struct LinuxPlatform {
+    service: Arc<ServiceManager>,
+    signals: Mutex<Option<[Signal; 2]>>,
+    stopping: AtomicBool,
+}
+
+impl LinuxPlatform {
+    /// Finds the service manager, if there is one.
+    ///
+    /// # Errors
+    /// `NOTIFY_SOCKET` is no address.
+    pub fn new() -> Result<Self> {
+        open_files::keep();
+        let service = ServiceManager::from_environment().context("NOTIFY_SOCKET")?;
+        let (signals, stopping) = (Mutex::new(None), AtomicBool::new(false));
+        Ok(Self { service: Arc::new(service), signals, stopping })
+    }
+
+    fn tell(&self, result: std::io::Result<()>) {
+        if let Err(error) = result {
+            warn!(%error, "the service manager does not listen");
+        }
+    }
+}
+
+impl Platform for LinuxPlatform {
+    type Os = ServerOs<LinuxSystem, OpenVolume>;
+
+    fn clock(&self) -> fn() -> Instant {
+        clock::now
+    }
+
+    async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>> {
+        priority::serve_file_systems();
+        info!(priority = ?priority::raise_thread(), "the event loop's scheduling");
+        info!(limit = open_files::raise(), "open files");
+        let program = std::env::current_exe().context("the path of this program")?;
+        let guard = Command::new(&program);
+        let volumes = VolumeOpener::new(&context, program);
+        let open: DataPathOpener<_> = Box::new(move |module| {
+            volumes.open(module).map_err(|error| format!("data path: {error:#}"))
+        });
+        ServerOs::start(context, guard, open).map(Rc::new)
+    }
+
+    fn console(&self, context: ConsoleContext) -> Result<Option<RunningConsole>> {
+        havre_console::start(context, &LinuxMachine).map(Some)
+    }
+
+    async fn set_up(&self, state_dir: &Path, ports: Ports) -> Result<()> {
+        havre_console::await_cluster(state_dir, ports, &LinuxMachine, || self.ready()).await
+    }
+
+    fn ready(&self) {
+        self.tell(self.service.ready());
+    }
+
+    fn alive(&self) {
+        if self.service.watchdog_period().is_some() {
+            self.tell(self.service.alive());
+        }
+        if self.stopping.load(Ordering::Relaxed) {
+            self.tell(self.service.still_stopping());
+        }
+    }
+
+    async fn stop_requested(&self) {
+        let mut signals = self.signals.lock().await;
+        if signals.is_none() {
+            let both = [signal(SignalKind::terminate()), signal(SignalKind::interrupt())];
+            let [Ok(terminate), Ok(interrupt)] = both else {
+                warn!("signals cannot be received: stop the daemon with SIGKILL");
+                return std::future::pending().await;
+            };
+            *signals = Some([terminate, interrupt]);
+        }
+        let [terminate, interrupt] = signals.as_mut().expect("set above");
+        tokio::select! {
+            biased;
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        self.stopping.store(true, Ordering::Relaxed);
+        self.tell(self.service.stopping());
+    }
+
+    async fn is_replaced(&self) -> bool {
+        let service = Arc::clone(&self.service);
+        tokio::task::spawn_blocking(move || service.restarts()).await.unwrap_or(false)
+    }
+
+    fn outlives(&self, config: &ModuleConfig) -> bool {
+        mounted_directories(config).is_empty() || kernel_gives_mounts()
+    }
+
+    fn leave(&self) {
+        trace::flush();
+        std::process::exit(0);
+    }
+
+    fn machine_start(&self) -> Option<String> {
+        let machine = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        // A container may be started again while its host runs on: its first process then has a new
+        // start time.
+        let first = std::fs::read_to_string("/proc/1/stat").unwrap_or_default();
+        let fields = first.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
+        let begun = fields.split_whitespace().nth(19).unwrap_or_default();
+        Some(format!("{} {begun}", machine.trim()))
+    }
+}
+
+/// Whether replicated applications outlive a restart of the daemon on this machine.
+pub fn kernel_gives_mounts() -> bool {
+    std::fs::read_to_string("/proc/sys/kernel/osrelease").is_ok_and(|text| gives_mounts(&text))
+}
+
+/// Whether a kernel of this release can give the mounts of a daemon to the next: 6.9 and newer.
+fn gives_mounts(release: &str) -> bool {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse().unwrap_or(0));
+    let version: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    version >= (6, 9)
+}
+
+pub(crate) fn mounted_directories(config: &ModuleConfig) -> Vec<PathBuf> {
+    let mounted = config.rfs.iter().filter(|rfs| rfs.disk.kind == ReplicatedKind::Directory);
+    let directories = mounted.flat_map(|rfs| &rfs.directories);
+    directories.map(|directory| directory.dir.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounts_are_given_on_by_linux_6_9_and_newer() {
+        for (release, gives) in
+            [("6.1.0-40-amd64", false), ("6.8.12", false), ("6.9-rc1", true), ("7.0.1", true)]
+        {
+            assert_eq!(gives_mounts(release), gives, "{release}");
+        }
+    }
+}

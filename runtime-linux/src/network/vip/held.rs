@@ -1,0 +1,196 @@
+//! One held address: where it is, and when it is announced.
+
+use std::{
+    io,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use havre_core::status::VirtualIp;
+use havre_runtime::system::vip::{AnnouncementRepetition, REPETITIONS};
+
+use crate::network::{
+    arp, interface, nd,
+    netlink::{Netlink, NetlinkFamily},
+    packet::{ETHERTYPE_ARP, ETHERTYPE_IPV6, PacketSocket},
+    vip::{AddressPermission, place::AddressPlace},
+};
+
+/// One held address.
+#[derive(Debug, Clone)]
+pub(super) struct HeldAddress {
+    pub(super) vip: VirtualIp,
+    pub(super) place: AddressPlace,
+    /// Moments of the repetitions, earliest last.
+    due: Vec<Instant>,
+    repetition: Option<AnnouncementRepetition>,
+    reroute: Option<(Duration, Instant)>,
+    /// When the next announcement of `reroute` is due.
+    rerouted: Option<Instant>,
+    /// Whether this node tells others where the address is.
+    announces: bool,
+    pub(super) allowed: AddressPermission,
+    /// The last error that was logged, while it lasts.
+    pub(super) trouble: Option<String>,
+}
+
+impl HeldAddress {
+    /// An address that was just set. If other nodes have it too, this one keeps silent until it is
+    /// told to announce it.
+    pub(super) fn new(
+        vip: &VirtualIp,
+        place: &AddressPlace,
+        repetition: Option<AnnouncementRepetition>,
+        allowed: AddressPermission,
+        now: Instant,
+    ) -> Self {
+        let mut held = Self {
+            vip: vip.clone(),
+            place: place.clone(),
+            due: Vec::new(),
+            repetition,
+            reroute: None,
+            rerouted: None,
+            announces: false,
+            allowed,
+            trouble: None,
+        };
+        if !vip.shared {
+            held.speak(now);
+        }
+        held
+    }
+
+    /// Begins to announce the address, for as long as `arp_reroute` asks.
+    pub(super) fn speak(&mut self, now: Instant) {
+        self.announces = true;
+        self.reroute = self.repetition.map(|r| (r.interval, now + r.elapse));
+        self.repeat(now);
+    }
+
+    /// Stops announcing the address: another node does.
+    pub(super) fn keep_silent(&mut self) {
+        self.announces = false;
+        self.due.clear();
+        self.rerouted = None;
+    }
+
+    /// Whether this node tells others where the address is.
+    pub(super) const fn announces(&self) -> bool {
+        self.announces
+    }
+
+    /// Plans the repetitions that follow an announcement made now.
+    pub(super) fn repeat(&mut self, now: Instant) {
+        if !self.announces {
+            return;
+        }
+        self.due = REPETITIONS.iter().rev().map(|delay| now + *delay).collect();
+        self.rerouted = self.reroute_after(now);
+    }
+
+    /// Announces the address at once and as often as at first: what other hosts know may be wrong.
+    pub(super) fn announce_again(&mut self, now: Instant) {
+        self.repeat(now);
+        if self.announces {
+            self.due.push(now);
+        }
+    }
+
+    fn reroute_after(&self, at: Instant) -> Option<Instant> {
+        let (interval, end) = self.reroute?;
+        Some(at + interval).filter(|next| *next <= end && *next > at)
+    }
+
+    /// When the next announcement is due.
+    pub(super) fn next(&self) -> Option<Instant> {
+        self.due.last().copied().into_iter().chain(self.rerouted).min()
+    }
+
+    /// Removes the announcements that are due from the plan; returns whether there was one.
+    pub(super) fn take_due(&mut self, now: Instant) -> bool {
+        let mut was_due = false;
+        while self.due.pop_if(|at| *at <= now).is_some() {
+            was_due = true;
+        }
+        while let Some(at) = self.rerouted.filter(|at| *at <= now) {
+            self.rerouted = self.reroute_after(at);
+            was_due = true;
+        }
+        was_due
+    }
+
+    /// Sends one announcement, with the Ethernet address that the interface has now: a bond or a
+    /// bridge may change it at any time. An interface that is not in operation sends none.
+    pub(super) fn announce(&self) -> io::Result<()> {
+        let index = self.place.interface.index;
+        let card = interface::interface(&mut Netlink::open(NetlinkFamily::Route)?, index)?;
+        let card = card.filter(|card| card.resolves && card.up);
+        let Some(mac) = card.and_then(|card| card.mac) else { return Ok(()) };
+        match self.vip.addr {
+            IpAddr::V4(addr) => {
+                let socket = PacketSocket::open(index, ETHERTYPE_ARP)?;
+                for frame in arp::announcements(mac, addr) {
+                    socket.send(&frame)?;
+                }
+            }
+            IpAddr::V6(addr) => {
+                let socket = PacketSocket::open(index, ETHERTYPE_IPV6)?;
+                socket.send(&nd::announcement(mac, addr))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::interface::{Interface, InterfaceAddress};
+
+    fn held(reroute: Option<AnnouncementRepetition>, now: Instant) -> HeldAddress {
+        let addr = "10.0.0.1".parse().expect("an address");
+        let interface = Interface {
+            index: 1,
+            name: "e".to_owned(),
+            mac: None,
+            up: true,
+            running: true,
+            resolves: true,
+            xdp: None,
+            is_veth: false,
+        };
+        let address = InterfaceAddress { index: 1, addr, prefix: 32 };
+        let place = AddressPlace { interface, address, beside: None };
+        let vip = VirtualIp { addr, prefix: None, interface: None, shared: false };
+        HeldAddress::new(&vip, &place, reroute, AddressPermission::default(), now)
+    }
+
+    /// Milliseconds after `start` at which announcements are made, up to `limit_ms`.
+    fn announcements(mut held: HeldAddress, start: Instant, limit_ms: u64) -> Vec<u64> {
+        (0..limit_ms).filter(|ms| held.take_due(start + Duration::from_millis(*ms))).collect()
+    }
+
+    #[test]
+    fn an_announcement_is_repeated_quickly_and_once_more_when_any_switch_port_is_open() {
+        let start = Instant::now();
+        let made = announcements(held(None, start), start, 200_000);
+        assert_eq!(made[..5], [20, 100, 400, 1_000, 5_000]);
+        assert!(made.iter().any(|ms| (30_000..40_000).contains(ms)), "{made:?}");
+        assert!(made.iter().any(|ms| (50_000..=60_000).contains(ms)), "{made:?}");
+        assert_eq!(made.len(), REPETITIONS.len());
+    }
+
+    #[test]
+    fn with_arp_reroute_it_is_also_repeated_every_interval_until_elapse() {
+        let start = Instant::now();
+        let reroute = AnnouncementRepetition {
+            interval: Duration::from_millis(3_000),
+            elapse: Duration::from_millis(10_000),
+        };
+        assert_eq!(
+            announcements(held(Some(reroute), start), start, 14_000),
+            [20, 100, 400, 1_000, 3_000, 5_000, 6_000, 9_000]
+        );
+    }
+}

@@ -1,0 +1,459 @@
+//! The packet filters of a node: which modules have virtual addresses on which interface, and
+//! what each interface's filter is told.
+//!
+//! Every change is made under one lock and takes some milliseconds, apart from the first one of
+//! an interface, which loads the program. A withdrawal is noted at once
+//! ([`void`](PacketFilters::void)), so that an order that still waits for the lock does nothing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, io,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    thread::JoinHandle,
+    time::Duration,
+};
+
+use havre_core::{
+    config::module::InterfaceKind,
+    filter::{FilterInterface, FilterNews, FilterTable},
+    ids::{ModuleId, NodeId},
+    time::Instant,
+};
+use havre_ebpf::{counters::NO_GROUP, layout::MODULES_MAX};
+use havre_runtime::system::filter::{FilterStatus, GroupPackets};
+use tracing::{info, warn};
+
+use super::{
+    AttachMode, InterfaceFilter, bpffs, capability,
+    keeper::FilterKeeper,
+    plan::{ModuleShare, plan},
+    presence::InterfacePreparation,
+    remove_leftovers,
+};
+use crate::{
+    network::{
+        arp::EthernetAddress,
+        interface::Interface,
+        netlink::{Netlink, NetlinkFamily},
+        vip::{self, NodeAddresses},
+    },
+    process::waker::Waker,
+};
+
+/// Takes news of filters.
+#[derive(Clone)]
+pub struct FilterNewsSink(Arc<dyn Fn(ModuleId, FilterNews) + Send + Sync>);
+
+impl FilterNewsSink {
+    /// Passes news to `take`, which must return at once.
+    pub fn new(take: impl Fn(ModuleId, FilterNews) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(take))
+    }
+
+    pub(super) fn tell(&self, module: ModuleId, news: FilterNews) {
+        (self.0)(module, news);
+    }
+}
+
+impl fmt::Debug for FilterNewsSink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tell")
+    }
+}
+
+/// All packet filters of one daemon.
+pub struct PacketFilters {
+    shared: Arc<SharedFilters>,
+    keeper: Option<JoinHandle<()>>,
+}
+
+/// What the daemon and the keeper thread share.
+pub(super) struct SharedFilters {
+    state_dir: PathBuf,
+    state: Mutex<FiltersState>,
+    /// Number of withdrawals of each module so far.
+    voids: Mutex<BTreeMap<ModuleId, u64>>,
+    home: Mutex<NodeAddresses>,
+    pub(super) waker: Waker,
+    pub(super) tell: FilterNewsSink,
+}
+
+/// Number of withdrawals when an order was given; a later one makes the order void.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FilterTicket(u64);
+
+/// What is in force.
+#[derive(Default)]
+pub(super) struct FiltersState {
+    pub(super) modules: BTreeMap<ModuleId, PlacedTable>,
+    pub(super) interfaces: BTreeMap<u32, FilteredInterface>,
+    /// Ethernet addresses of other nodes, by interface.
+    pub(super) macs: BTreeMap<(u32, NodeId), EthernetAddress>,
+    pub(super) closing: bool,
+}
+
+/// One module's table, and where it applies.
+pub(super) struct PlacedTable {
+    pub(super) table: FilterTable,
+    number: u8,
+    /// The kernel's number of each of the table's interfaces.
+    pub(super) places: Vec<u32>,
+}
+
+/// One interface with virtual addresses.
+pub(super) struct FilteredInterface {
+    pub(super) interface: Interface,
+    pub(super) filter: InterfaceFilter,
+    presence: InterfacePreparation,
+    /// Number of the first group of each module.
+    groups: BTreeMap<ModuleId, u8>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // What is behind the locks is consistent between any two statements.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl SharedFilters {
+    pub(super) fn state(&self) -> MutexGuard<'_, FiltersState> {
+        lock(&self.state)
+    }
+
+    pub(super) fn home(&self) -> NodeAddresses {
+        lock(&self.home).clone()
+    }
+
+    fn ticket(&self, module: ModuleId) -> FilterTicket {
+        FilterTicket(lock(&self.voids).get(&module).copied().unwrap_or(0))
+    }
+}
+
+impl PacketFilters {
+    /// Begins with nothing; filters that an earlier daemon left stay in force until the first
+    /// order about their module.
+    ///
+    /// # Errors
+    /// The kernel refuses a thread or a descriptor.
+    pub fn start(state_dir: &Path, tell: FilterNewsSink) -> io::Result<Self> {
+        let shared = Arc::new(SharedFilters {
+            state_dir: state_dir.to_owned(),
+            state: Mutex::default(),
+            voids: Mutex::default(),
+            home: Mutex::default(),
+            waker: Waker::new()?,
+            tell,
+        });
+        let keeper = FilterKeeper::new(Arc::clone(&shared));
+        let keeper = std::thread::Builder::new()
+            .name("filter-keeper".to_owned())
+            .spawn(move || keeper.run())?;
+        Ok(Self { shared, keeper: Some(keeper) })
+    }
+
+    /// Sets where the nodes are, this one included.
+    #[must_use]
+    pub fn at_home(self, home: NodeAddresses) -> Self {
+        *lock(&self.shared.home) = home;
+        self
+    }
+
+    /// Take a ticket when an order is given, and pass it on when the order is carried out.
+    pub fn ticket(&self, module: ModuleId) -> FilterTicket {
+        self.shared.ticket(module)
+    }
+
+    /// Makes every order about a module void that has not been carried out yet.
+    pub fn void(&self, module: ModuleId) {
+        *lock(&self.shared.voids).entry(module).or_insert(0) += 1;
+    }
+
+    /// From now on judges a module's packets by this table.
+    ///
+    /// # Errors
+    /// The text says why and what to do. The table before, if any, is still in force.
+    pub fn set(
+        &self,
+        module: ModuleId,
+        table: FilterTable,
+        ticket: FilterTicket,
+    ) -> Result<(), String> {
+        let places = self.places(&table)?;
+        let mut state = self.shared.state();
+        if self.shared.ticket(module) != ticket {
+            return Err("the packet filter was taken away before it was set".to_owned());
+        }
+        let number = match state.modules.get(&module) {
+            Some(placed) => placed.number,
+            None => state.free_number().ok_or("too many modules with packet filters")?,
+        };
+        let indices = places.iter().map(|interface| interface.index).collect();
+        let before = state.modules.insert(module, PlacedTable { table, number, places: indices });
+        let opened = places.iter().try_for_each(|p| state.open(&self.shared.state_dir, p));
+        if let Err(error) = opened.and_then(|()| state.apply_all()) {
+            // What was in force still is, in the kernel and here.
+            match before {
+                Some(before) => state.modules.insert(module, before),
+                None => state.modules.remove(&module),
+            };
+            if let Err(second) = state.apply_all() {
+                warn!(%module, error = second, "the packet filter before cannot be restored");
+            }
+            return Err(error);
+        }
+        drop(state);
+        self.shared.waker.wake();
+        Ok(())
+    }
+
+    /// Extends the time of a module's table.
+    ///
+    /// # Errors
+    /// No table is set, or the kernel refuses.
+    pub fn extend(
+        &self,
+        module: ModuleId,
+        until: Instant,
+        ticket: FilterTicket,
+    ) -> Result<(), String> {
+        let mut state = self.shared.state();
+        let state = &mut *state;
+        let placed = state.modules.get_mut(&module).filter(|_| self.ticket(module) == ticket);
+        let placed = placed.ok_or("no packet filter is set whose time could be extended")?;
+        placed.table.until = Some(until);
+        for index in &placed.places {
+            let Some(card) = state.interfaces.get_mut(index) else { continue };
+            let extended = card.filter.set_deadline(placed.number, Some(until.as_nanos()));
+            extended.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Takes a module's filter away. With the last one go those that an earlier daemon left.
+    ///
+    /// # Errors
+    /// The kernel refuses; everything that could be taken away was.
+    pub fn clear(&self, module: ModuleId) -> Result<(), String> {
+        let mut state = self.shared.state();
+        state.modules.remove(&module);
+        let mut done = state.apply_all();
+        if state.interfaces.is_empty() {
+            let place = bpffs::place(&self.shared.state_dir);
+            let removed = remove_leftovers(&place)
+                .and_then(|()| bpffs::unmount(&self.shared.state_dir))
+                .map_err(|error| format!("{}: {error}", place.display()));
+            done = done.and(removed);
+        }
+        done
+    }
+
+    /// Whether an Ethernet address belongs to a node of this farm or is virtual: such a host may
+    /// answer for a virtual address.
+    pub fn is_friend(&self, mac: EthernetAddress) -> bool {
+        let state = self.shared.state();
+        let virtual_macs = state.modules.values().flat_map(|placed| &placed.table.interfaces);
+        let mut virtual_macs = virtual_macs.filter_map(virtual_mac);
+        virtual_macs.any(|known| known == mac) || state.macs.values().any(|known| *known == mac)
+    }
+
+    /// The filters of a module and what they counted, interface by interface.
+    ///
+    /// # Errors
+    /// The kernel does not give the numbers.
+    pub fn status(&self, module: ModuleId) -> Result<Vec<FilterStatus>, String> {
+        let state = self.shared.state();
+        let Some(placed) = state.modules.get(&module) else { return Ok(Vec::new()) };
+        let mut found = Vec::new();
+        for index in &placed.places {
+            let Some(card) = state.interfaces.get(index) else { continue };
+            let first = card.groups.get(&module).copied().unwrap_or(0);
+            let named = placed.table.groups.iter().map(|group| Some(group.name.clone()));
+            let groups = (first..).zip(named).chain([(NO_GROUP, None)]);
+            let counted = |(number, group): (u8, Option<String>)| {
+                let packets = card.filter.counters(number).map_err(|error| error.to_string())?;
+                let packets = packets.into_iter().map(|(c, count)| (c.name().to_owned(), count));
+                Ok(GroupPackets { group, packets: packets.collect() })
+            };
+            found.push(FilterStatus {
+                interface: card.interface.name.clone(),
+                mode: card.filter.mode().map(|mode| mode.name().to_owned()),
+                groups: groups.map(counted).collect::<Result<_, String>>()?,
+            });
+        }
+        Ok(found)
+    }
+
+    /// How the filter of each interface is attached.
+    pub fn modes(&self) -> Vec<(String, Option<AttachMode>)> {
+        let state = self.shared.state();
+        let cards = state.interfaces.values();
+        cards.map(|card| (card.interface.name.clone(), card.filter.mode())).collect()
+    }
+
+    /// Finds the network card of each interface in a table.
+    fn places(&self, table: &FilterTable) -> Result<Vec<Interface>, String> {
+        let system = |error: io::Error| format!("the interfaces cannot be read: {error}");
+        let mut netlink = Netlink::open(NetlinkFamily::Route).map_err(system)?;
+        let (home, mut found) = (self.shared.home(), Vec::new());
+        for interface in &table.interfaces {
+            let Some(first) = interface.addresses.first() else {
+                return Err("an interface without virtual address needs no packet filter".into());
+            };
+            let mut wanted = first.clone();
+            wanted.interface = interface.name.clone().or(wanted.interface);
+            let place = vip::interface_of(&mut netlink, &wanted, &home);
+            found.push(place.map_err(|error| error.to_string())?);
+        }
+        Ok(found)
+    }
+}
+
+/// The Ethernet address under which an interface's addresses are known to clients.
+pub(super) fn virtual_mac(interface: &FilterInterface) -> Option<EthernetAddress> {
+    match interface.kind {
+        InterfaceKind::VmacInvisible(mac) => Some(mac.0),
+        InterfaceKind::VmacDirected | InterfaceKind::Real => None,
+    }
+}
+
+impl FiltersState {
+    fn free_number(&self) -> Option<u8> {
+        let taken: BTreeSet<u8> = self.modules.values().map(|placed| placed.number).collect();
+        (0..MODULES_MAX).filter_map(|n| u8::try_from(n).ok()).find(|n| !taken.contains(n))
+    }
+
+    fn open(&mut self, state_dir: &Path, interface: &Interface) -> Result<(), String> {
+        if let Some(card) = self.interfaces.get_mut(&interface.index) {
+            card.interface = interface.clone();
+            return Ok(());
+        }
+        let missing = capability::missing();
+        if !missing.is_empty() {
+            let interface = interface.name.clone();
+            return Err(super::FilterError::Capability { interface, missing }.to_string());
+        }
+        let dir = bpffs::mount(state_dir).map_err(|error| {
+            let dir = bpffs::place(state_dir);
+            super::FilterError::NoFileSystem { dir, error }.to_string()
+        })?;
+        let filter = InterfaceFilter::open(&interface.name, interface.index, &dir);
+        let filter = filter.map_err(|error| error.to_string())?;
+        let card = FilteredInterface {
+            interface: interface.clone(),
+            filter,
+            presence: InterfacePreparation::default(),
+            groups: BTreeMap::new(),
+        };
+        self.interfaces.insert(interface.index, card);
+        Ok(())
+    }
+
+    /// Brings every filter up to date with what the modules want; one that no module wants is
+    /// removed.
+    pub(super) fn apply_all(&mut self) -> Result<(), String> {
+        let mut done = Ok(());
+        for index in self.interfaces.keys().copied().collect::<Vec<_>>() {
+            let wanted = self.modules.values().any(|placed| placed.places.contains(&index));
+            let applied = if wanted { self.apply(index) } else { self.give_up(index) };
+            done = done.and(applied);
+        }
+        done
+    }
+
+    /// Brings the filter of one interface up to date with what its modules want.
+    pub(super) fn apply(&mut self, index: u32) -> Result<(), String> {
+        let card = self.interfaces.get_mut(&index).expect("asked for a known interface");
+        let name = &card.interface.name;
+        let own = card.interface.mac;
+        let own = own.ok_or_else(|| {
+            format!("{name} is no Ethernet card: give the virtual address one in <interface>")
+        })?;
+        let (mut shares, mut owners) = (Vec::new(), Vec::new());
+        let (mut macs, mut addresses) = (BTreeSet::new(), Vec::new());
+        for (module, placed) in &self.modules {
+            for (interface, place) in placed.table.interfaces.iter().zip(&placed.places) {
+                if *place != index {
+                    continue;
+                }
+                shares.push(ModuleShare { table: &placed.table, interface, number: placed.number });
+                owners.push(*module);
+                macs.extend(virtual_mac(interface));
+                addresses.extend(interface.addresses.iter().filter_map(|a| match a.addr {
+                    IpAddr::V6(addr) => Some(addr),
+                    IpAddr::V4(_) => None,
+                }));
+            }
+        }
+        let known = self.macs.range((index, NodeId(0))..=(index, NodeId(u16::MAX)));
+        let known = known.map(|((_, node), mac)| (*node, *mac)).collect();
+        let plan = plan(&shares, own, &known)
+            .map_err(|overflow| format!("the packet filter on {name}: {}", overflow.text()))?;
+        if card.interface.is_veth && !macs.is_empty() {
+            // A virtual cable in native mode passes a frame on as one for another host, although
+            // the filter has put this host's Ethernet address into it (Linux 6.1
+            // `drivers/net/veth.c`: `eth_type_trans` twice).
+            card.filter.prefer_generic();
+        }
+        for share in &shares {
+            let until = share.table.until.map(Instant::as_nanos);
+            let set = card.filter.set_deadline(share.number, until);
+            set.map_err(|error| error.to_string())?;
+        }
+        let before = card.filter.mode();
+        card.filter.set(&plan.table).map_err(|error| error.to_string())?;
+        if card.interface.is_veth
+            && before.is_none()
+            && card.filter.mode() == Some(AttachMode::Native)
+        {
+            // Linux 6.1 `drivers/net/veth.c`: `veth_xdp_xmit` needs the peer's NAPI.
+            warn!(
+                interface = name,
+                "a virtual cable: what the filter sends back (answers to ARP, packets for other \
+                 nodes) is lost unless the other end has an XDP program or GRO"
+            );
+        }
+        card.groups = owners.into_iter().zip(plan.groups).collect();
+        let present = card.presence.set(&card.interface, &macs, &addresses);
+        present.map_err(|error| format!("{name} cannot receive for the virtual address: {error}"))
+    }
+
+    fn give_up(&mut self, index: u32) -> Result<(), String> {
+        let Some(card) = self.interfaces.remove(&index) else { return Ok(()) };
+        self.macs.retain(|(place, _), _| *place != index);
+        let name = card.interface.name.clone();
+        let ended = card.presence.end(&card.interface);
+        if let Err(error) = ended
+            && error.raw_os_error() != Some(libc::ENODEV)
+        {
+            warn!(interface = name, %error, "a virtual Ethernet address stays on the interface");
+        }
+        let detached = card.filter.detach();
+        detached.map_err(|error| format!("the packet filter stays on {name}: {error}"))?;
+        info!(interface = name, "packet filter taken away");
+        Ok(())
+    }
+}
+
+impl Drop for PacketFilters {
+    /// Ends the keeper; filters stay in force for the next daemon.
+    fn drop(&mut self) {
+        self.shared.state().closing = true;
+        self.shared.waker.wake();
+        if let Some(keeper) = self.keeper.take() {
+            let _ = keeper.join();
+        }
+    }
+}
+
+impl fmt::Debug for PacketFilters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = self.shared.state();
+        let interfaces: Vec<&str> =
+            state.interfaces.values().map(|card| card.interface.name.as_str()).collect();
+        f.debug_struct("Filters").field("interfaces", &interfaces).finish_non_exhaustive()
+    }
+}
+
+/// Pause between two looks of the keeper.
+pub(super) const LOOK: Duration = Duration::from_secs(1);

@@ -1,0 +1,10 @@
+//! TODO
+
+pub mod guard;
+pub mod namespace;
+pub mod open_files;
+pub mod priority;
+pub mod probe;
+pub mod script;
+pub mod service;
+pub mod waker;

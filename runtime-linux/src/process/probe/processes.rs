@@ -1,0 +1,281 @@
+//! Which processes run, and when one of them ends.
+//!
+//! `/proc` says what runs; a pidfd of each process found says at once when it ends (pidfd_open(2)),
+//! whoever its parent is. Expressions are the `regex` crate's: matched in linear time.
+
+use std::{fs, io};
+
+use havre_core::config::pattern;
+use havre_runtime::system::probe::{
+    KillLevel,
+    processes::{ProcessOrigin, ProcessSearch},
+};
+use regex::bytes::Regex;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+
+use super::home;
+use crate::process::{script::ScriptProcesses, waker::awaitable};
+
+/// Length to which the kernel cuts the name of a command.
+const NAME_BYTES: usize = 15;
+/// Bytes of a command line that are matched.
+const LINE_BYTES_MAX: usize = 64 * 1024;
+
+/// Which processes are meant.
+#[derive(Debug, Clone)]
+pub(super) struct ProcessPattern {
+    name: Vec<u8>,
+    name_regex: Option<Regex>,
+    arg_regex: Option<Regex>,
+}
+
+impl ProcessPattern {
+    /// Compiles the expressions; the error says which is wrong.
+    pub(super) fn new(
+        name: &str,
+        name_regex: Option<&str>,
+        arg_regex: Option<&str>,
+    ) -> Result<Self, String> {
+        let compile = |text: &str| {
+            pattern::compile(text).map_err(|error| format!("expression \"{text}\": {error}"))
+        };
+        let name = name.as_bytes();
+        Ok(Self {
+            name: name[..name.len().min(NAME_BYTES)].to_vec(),
+            name_regex: name_regex.map(compile).transpose()?,
+            arg_regex: arg_regex.map(compile).transpose()?,
+        })
+    }
+
+    fn matches_name(&self, name: &[u8]) -> bool {
+        match &self.name_regex {
+            Some(regex) => regex.is_match(name),
+            None => name == self.name,
+        }
+    }
+
+    /// Whether the process runs and is meant.
+    fn matches(&self, pid: u32) -> bool {
+        let Ok(stat) = fs::read(format!("/proc/{pid}/stat")) else { return false };
+        let Some((name, state)) = name_and_state(&stat) else { return false };
+        if matches!(state, b'Z' | b'X' | b'x') || !self.matches_name(name) {
+            return false;
+        }
+        let Some(regex) = &self.arg_regex else { return true };
+        command_line(pid).is_ok_and(|line| regex.is_match(&line))
+    }
+
+    /// The processes that are meant, without this one.
+    fn scan(&self) -> io::Result<Vec<u32>> {
+        let own = std::process::id();
+        let mut found = Vec::new();
+        for entry in fs::read_dir("/proc")? {
+            let pid = entry?.file_name().to_str().and_then(|name| name.parse().ok());
+            if let Some(pid) = pid.filter(|pid| *pid != own && self.matches(*pid)) {
+                found.push(pid);
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Sends a signal to the processes that `<proc name argregex>` would find, but for the caller;
+/// returns their numbers and command lines.
+///
+/// # Errors
+/// The expression is wrong, or processes cannot be listed or signalled.
+pub fn signal(
+    name: &str,
+    arg_regex: Option<&str>,
+    level: KillLevel,
+) -> Result<Vec<(u32, String)>, String> {
+    let pattern = ProcessPattern::new(name, None, arg_regex)?;
+    let signal = match level {
+        KillLevel::Test => None,
+        KillLevel::Terminate => Some(Signal::TERM),
+        KillLevel::Kill => Some(Signal::KILL),
+    };
+    let mut done = Vec::new();
+    for number in pattern.scan().map_err(|error| format!("/proc: {error}"))? {
+        let Some(pid) = i32::try_from(number).ok().and_then(Pid::from_raw) else { continue };
+        // Checked again now that a descriptor is open: the number may have got a new owner
+        // meanwhile.
+        let Ok(descriptor) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
+        if !pattern.matches(number) {
+            continue;
+        }
+        let line = command_line(number).unwrap_or_default();
+        match signal.map_or(Ok(()), |signal| pidfd_send_signal(&descriptor, signal)) {
+            // It has ended by itself.
+            Err(rustix::io::Errno::SRCH) => {}
+            Err(error) => return Err(format!("process {number}: {error}")),
+            Ok(()) => done.push((number, String::from_utf8_lossy(&line).into_owned())),
+        }
+    }
+    Ok(done)
+}
+
+/// The command line of a process, with spaces between its words.
+fn command_line(pid: u32) -> io::Result<Vec<u8>> {
+    let mut line = fs::read(format!("/proc/{pid}/cmdline"))?;
+    line.truncate(LINE_BYTES_MAX);
+    while line.last() == Some(&0) {
+        line.pop();
+    }
+    line.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b' ');
+    Ok(line)
+}
+
+/// Name of the command and state: `pid (name) S ...`, proc_pid_stat(5). A name may contain
+/// parentheses.
+fn name_and_state(stat: &[u8]) -> Option<(&[u8], u8)> {
+    let open = stat.iter().position(|byte| *byte == b'(')?;
+    let close = stat.iter().rposition(|byte| *byte == b')')?;
+    Some((stat.get(open + 1..close)?, *stat.get(close + 2)?))
+}
+
+/// The processes of one checker.
+#[derive(Debug, Clone)]
+pub struct LinuxProcesses {
+    pub(super) pattern: ProcessPattern,
+    pub(super) origin: ProcessOrigin,
+    pub(super) account: Option<ScriptProcesses>,
+}
+
+impl ProcessSearch for LinuxProcesses {
+    fn find(&self) -> Result<Vec<u32>, String> {
+        let own = |found| home::own(&self.origin, self.account.as_ref(), found);
+        self.pattern.scan().and_then(own).map_err(|error| format!("/proc: {error}"))
+    }
+
+    fn end_of(pid: u32) -> Option<impl Future<Output = ()> + 'static> {
+        let pid = Pid::from_raw(i32::try_from(pid).ok()?)?;
+        let descriptor = match pidfd_open(pid, PidfdFlags::NONBLOCK) {
+            Ok(descriptor) => Some(awaitable(descriptor).ok()?),
+            // It has ended since the scan.
+            Err(rustix::io::Errno::SRCH) => None,
+            Err(_) => return None,
+        };
+        Some(async move {
+            if let Some(descriptor) = descriptor {
+                let _ = descriptor.readable().await;
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        process::{Child, Command},
+        time::Duration,
+    };
+
+    use havre_core::probe::Finding;
+    use havre_runtime::system::probe::processes::{self, watch};
+    use tokio::{runtime::Builder, sync::mpsc, task::LocalSet, time::timeout};
+
+    use super::*;
+
+    fn count(pattern: &ProcessPattern) -> Finding {
+        processes::count(&anywhere(pattern.clone()))
+    }
+
+    fn anywhere(pattern: ProcessPattern) -> LinuxProcesses {
+        LinuxProcesses { pattern, origin: ProcessOrigin::new(1), account: None }
+    }
+
+    /// A process that is named by its argument.
+    fn sleeper(mark: &str) -> Child {
+        let script = format!("exec sleep 60.{mark}");
+        Command::new("sh").args(["-c", &script]).spawn().expect("sh is installed")
+    }
+
+    fn mark(number: u32) -> String {
+        format!("{}{number}", std::process::id())
+    }
+
+    fn pattern(mark: &str) -> ProcessPattern {
+        ProcessPattern::new("sleep", None, Some(&format!("60\\.{mark}$")))
+            .expect("a good expression")
+    }
+
+    /// Waits until `sh` has become `sleep`.
+    fn until_counted(pattern: &ProcessPattern, expected: u32) {
+        for _ in 0..500 {
+            if count(pattern) == Finding::Count(expected) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        panic!("{expected} processes are not seen: {:?}", count(pattern));
+    }
+
+    #[test]
+    fn names_may_contain_parentheses_and_states_are_found_behind_them() {
+        assert_eq!(name_and_state(b"7 (a) b) S 1 2"), Some((&b"a) b"[..], b'S')));
+        assert_eq!(name_and_state(b"7 (x"), None);
+    }
+
+    #[test]
+    fn processes_are_counted_by_name_and_command_line() {
+        let mark = mark(1);
+        let pattern = pattern(&mark);
+        let mut sleepers = [sleeper(&mark), sleeper(&mark)];
+        until_counted(&pattern, 2);
+        let by_regex = ProcessPattern::new("x", Some("^sl.ep$"), Some(&mark)).expect("good");
+        assert_eq!(count(&by_regex), Finding::Count(2));
+        // A zombie, for which nobody has waited, does not count.
+        sleepers[0].kill().expect("it runs");
+        until_counted(&pattern, 1);
+        for sleeper in &mut sleepers {
+            let _ = sleeper.kill();
+            sleeper.wait().expect("it is ours");
+        }
+        assert_eq!(count(&pattern), Finding::Count(0));
+    }
+
+    #[test]
+    fn processes_are_killed_by_name_and_command_line() {
+        let mark = mark(3);
+        let mut sleeper = sleeper(&mark);
+        until_counted(&pattern(&mark), 1);
+        let expression = format!("60\\.{mark}$");
+        let kill = |name: &str, level| signal(name, Some(&expression), level).expect("allowed");
+        let listed = kill("sleep", KillLevel::Test);
+        assert_eq!(listed, [(sleeper.id(), format!("sleep 60.{mark}"))]);
+        assert_eq!(kill("slee", KillLevel::Kill), []);
+        assert_eq!(sleeper.try_wait().expect("it is ours"), None, "it runs");
+        assert_eq!(kill("sleep", KillLevel::Terminate).len(), 1);
+        sleeper.wait().expect("it is ours");
+        assert_eq!(kill("sleep", KillLevel::Test), []);
+    }
+
+    #[test]
+    fn the_death_of_a_watched_process_is_told() {
+        let mark = mark(2);
+        let mut sleeper = sleeper(&mark);
+        until_counted(&pattern(&mark), 1);
+        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let (tell, mut told) = mpsc::unbounded_channel();
+        let report = move |finding| drop(tell.send(finding));
+        let watching = async {
+            let watch = tokio::task::spawn_local(watch(anywhere(pattern(&mark)), report));
+            let limit = Duration::from_secs(20);
+            let first = timeout(limit, told.recv()).await.expect("in time");
+            sleeper.kill().expect("it runs");
+            let second = timeout(limit, told.recv()).await.expect("in time");
+            watch.abort();
+            (first, second)
+        };
+        let found = LocalSet::new().block_on(&runtime, watching);
+        sleeper.wait().expect("it is ours");
+        assert_eq!(found, (Some(Finding::Count(1)), Some(Finding::Count(0))));
+    }
+
+    #[test]
+    fn an_expression_that_is_none_or_too_large_is_refused() {
+        assert!(ProcessPattern::new("x", Some("("), None).is_err());
+        assert!(ProcessPattern::new("x", None, Some("(a{1000}){1000}")).is_err());
+    }
+}

@@ -1,0 +1,74 @@
+//! Runs `systemctl`, which may hang or fail when the service manager is busy or its bus is down.
+
+use std::{
+    fs::File,
+    io::{self, Read as _, Seek as _},
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::process::script::wait;
+
+/// Bytes that are read of an answer.
+const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+
+/// Runs `systemctl` with these words; returns what it prints. Blocks, for `limit` at most.
+///
+/// # Errors
+/// It cannot be run, fails, or does not end in time; the text says which.
+pub(crate) fn systemctl(words: &[&str], limit: Duration) -> Result<String, String> {
+    answer("systemctl", words, limit)
+}
+
+/// As [`systemctl`], of any program.
+pub(crate) fn answer(program: &str, words: &[&str], limit: Duration) -> Result<String, String> {
+    let order = || format!("{program} {}", words.join(" "));
+    let failed = |error: io::Error| format!("{program}: {error}");
+    // In memory and not in pipes: a full pipe would hold the program up for ever.
+    let memory = || Ok(File::from(memfd_create("answer", MemfdFlags::CLOEXEC)?));
+    let (output, complaints) = (memory().map_err(failed)?, memory().map_err(failed)?);
+    let mut command = Command::new(program);
+    command.args(words).stdin(Stdio::null());
+    command.stdout(output.try_clone().map_err(failed)?);
+    command.stderr(complaints.try_clone().map_err(failed)?);
+    let mut child = command.spawn().map_err(failed)?;
+    let ended = wait(&mut child, Some(limit)).map_err(|error| format!("{}: {error}", order()))?;
+    let Some(status) = ended else {
+        // It may have ended meanwhile.
+        let _ = child.kill();
+        let _ = child.wait();
+        return Err(format!("{}: no answer within {} s", order(), limit.as_secs()));
+    };
+    if status.success() {
+        return Ok(text_in(output));
+    }
+    let complaints = text_in(complaints);
+    Err(format!("{}: {}", order(), complaints.lines().next().unwrap_or("it fails")))
+}
+
+fn text_in(mut memory: File) -> String {
+    let mut text = Vec::new();
+    // What was written is in memory: reading it back does not fail.
+    let _ = memory.rewind().and_then(|()| memory.take(ANSWER_BYTES_MAX).read_to_end(&mut text));
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_answer_is_cut_and_holds_nobody_up() {
+        let words = ["-c", "yes | head -c 300000"];
+        let text = answer("sh", &words, Duration::from_secs(20)).expect("it ends");
+        assert_eq!(text.len() as u64, ANSWER_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_program_that_fails_is_quoted() {
+        let text = answer("sh", &["-c", "echo no such unit >&2; false"], Duration::from_secs(20));
+        assert!(text.expect_err("it fails").ends_with(": no such unit"));
+    }
+}

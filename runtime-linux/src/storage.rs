@@ -1,0 +1,5 @@
+//! TODO
+
+pub mod holder;
+pub mod image;
+pub mod volume;

@@ -1,0 +1,60 @@
+//! Has the holder keep the iSCSI port of a block volume while the daemon restarts.
+//!
+//! An update does not replace the holder, so this uses only messages that every release knows. The
+//! holder never looks at what it keeps, and takes the socket as the descriptors of a mount, under a
+//! name at which nothing is mounted.
+
+use std::{
+    io,
+    net::TcpListener,
+    os::fd::OwnedFd,
+    path::{Path, PathBuf},
+};
+
+use havre_runtime::volume::block::PortKeeper;
+use tracing::warn;
+
+use super::HolderClient;
+use crate::fuse::SessionDescriptors;
+
+/// The place of one module's port in a holder.
+#[derive(Debug)]
+pub struct HeldPort {
+    holder: PathBuf,
+    name: PathBuf,
+}
+
+impl HeldPort {
+    /// `holder` is the holder's socket.
+    pub fn new(holder: &Path, module: &str) -> Self {
+        // No directory can have this name, because the socket is not one.
+        Self { holder: holder.to_owned(), name: holder.join("iscsi-port").join(module) }
+    }
+
+    fn hold(&self, listener: &TcpListener) -> io::Result<()> {
+        let copy = || listener.try_clone().map(OwnedFd::from);
+        let parts = SessionDescriptors { device: copy()?, directory: copy()?, table: copy()? };
+        HolderClient::connect(&self.holder)?.hold(&self.name, &parts).map(drop)
+    }
+}
+
+impl PortKeeper for HeldPort {
+    fn keep(&self, listener: &TcpListener) {
+        if let Err(error) = self.hold(listener) {
+            warn!(%error, "no holder: the iSCSI port will be free while the daemon restarts");
+        }
+    }
+
+    fn fetch(&self) -> Option<TcpListener> {
+        let held = HolderClient::connect(&self.holder).ok()?.fetch(&self.name).ok()??;
+        Some(held.parts.device.into())
+    }
+
+    fn release(&self) {
+        if let Ok(holder) = HolderClient::connect(&self.holder)
+            && let Err(error) = holder.release(&self.name)
+        {
+            warn!(%error, "the holder does not release an iSCSI port");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The image of a virtual disk on Linux: a sparse file, opened with `O_DIRECT` and locked.
+
+use std::{
+    fs::{File, TryLockError},
+    io,
+    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
+    path::Path,
+    time::UNIX_EPOCH,
+};
+
+use havre_runtime::volume::block::{BlockSystem, ImageFile};
+use rustix::{
+    fs::{FallocateFlags, SeekFrom},
+    io::Errno,
+};
+
+pub const SYSTEM: BlockSystem = BlockSystem { open, clock: crate::daemon::clock::now, free_bytes };
+
+fn free_bytes(folder: &Path) -> Option<u64> {
+    havre_runtime::volume::room::usable_bytes(&rustix::fs::statvfs(folder).ok()?)
+}
+
+struct DirectFile(File);
+
+fn open(path: &Path) -> io::Result<Box<dyn ImageFile>> {
+    let opened = File::options().read(true).write(true).custom_flags(libc::O_DIRECT).open(path);
+    let file = opened.map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidInput => {
+            io::Error::other("its file system has no O_DIRECT: put it on ext4, XFS or btrfs")
+        }
+        _ => error,
+    })?;
+    match file.try_lock() {
+        Ok(()) => Ok(Box::new(DirectFile(file))),
+        Err(TryLockError::WouldBlock) => Err(io::ErrorKind::ResourceBusy.into()),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+impl Drop for DirectFile {
+    fn drop(&mut self) {
+        // A script that is just being started shares the descriptor, and would keep the lock.
+        let _ = self.0.unlock();
+    }
+}
+
+impl ImageFile for DirectFile {
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+
+    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.0.write_all_at(bytes, offset)
+    }
+
+    fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(rustix::fs::fallocate(&self.0, flags, offset, len)?)
+    }
+
+    fn is_hole(&self, offset: u64, len: u64) -> bool {
+        match rustix::fs::seek(&self.0, SeekFrom::Data(offset)) {
+            Ok(data) => data >= offset + len,
+            Err(error) => error == Errno::NXIO,
+        }
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn bytes(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn extend_to(&self, bytes: u64) -> io::Result<()> {
+        self.0.set_len(bytes)
+    }
+
+    fn is_at(&self, path: &Path) -> bool {
+        let inode = |about: std::fs::Metadata| (about.dev(), about.ino());
+        path.metadata().map(inode).ok() == self.0.metadata().map(inode).ok()
+    }
+
+    fn identity(&self) -> io::Result<u64> {
+        let about = self.0.metadata()?;
+        let born = about.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Ok(about.ino() ^ born.unwrap_or_default().as_nanos() as u64)
+    }
+}

@@ -1,0 +1,113 @@
+//! Opens the data path of a module for the daemon.
+
+use std::{path::PathBuf, sync::Arc};
+
+use anyhow::{Context as _, Result};
+use havre_core::{
+    config::module::RfsConfig,
+    effect::{Outcome, VolumeRequest},
+};
+use havre_runtime::{
+    node::{agent::Inbox, daemon::DaemonContext, server::on_a_thread},
+    packages::InstalledModule,
+    system::store::create_private_dir,
+    volume::{
+        block::{BlockSettings, BlockVolume},
+        link::{PeerLink, PeerLinks},
+        path::{DataPath, NewsRelay},
+    },
+};
+
+use super::{SyncTrust, VolumeHandle, VolumeSettings};
+use crate::storage::{holder, image};
+
+#[derive(Debug)]
+pub enum OpenVolume {
+    Directories(VolumeHandle, NewsRelay),
+    Disks(BlockVolume, NewsRelay),
+}
+
+impl DataPath for OpenVolume {
+    async fn order(&self, request: VolumeRequest) -> Outcome {
+        match self {
+            Self::Directories(handle, _) => handle.request(request).await,
+            Self::Disks(volume, _) => volume.order(request).await,
+        }
+    }
+
+    fn mounts_outlived(&self) -> bool {
+        match self {
+            Self::Directories(handle, _) => handle.mounts_outlived(),
+            Self::Disks(volume, _) => volume.mounts_outlived(),
+        }
+    }
+
+    async fn end(self) {
+        // Dropping it joins its thread, which may be waiting for a disk.
+        on_a_thread(move || drop(self)).await;
+    }
+}
+
+/// What data paths of this node have in common.
+pub(crate) struct VolumeOpener {
+    state_dir: PathBuf,
+    links: PeerLinks,
+    seed: u64,
+    inbox: Inbox,
+    program: PathBuf,
+}
+
+impl VolumeOpener {
+    pub(crate) fn new(context: &DaemonContext, program: PathBuf) -> Self {
+        Self {
+            state_dir: context.state_dir.clone(),
+            links: PeerLinks::new(context),
+            seed: context.incarnation.0,
+            inbox: context.inbox.clone(),
+            program,
+        }
+    }
+
+    /// `None` if the module replicates nothing.
+    pub(crate) fn open(&self, module: &InstalledModule) -> Result<Option<OpenVolume>> {
+        let Some(rfs) = &module.config.rfs else { return Ok(None) };
+        let link = self.links.of(module)?;
+        let Some(settings) = BlockSettings::of(&self.state_dir, module, link, image::SYSTEM) else {
+            return self.directories(module, rfs).map(Some);
+        };
+        let port = holder::HeldPort::new(&self.holder(), &module.name);
+        let settings = BlockSettings { port_keeper: Some(Arc::new(port)), ..settings };
+        let (volume, news) = BlockVolume::start(settings)?;
+        Ok(Some(OpenVolume::Disks(volume, NewsRelay::start(module.id, news, self.inbox.clone()))))
+    }
+
+    /// Starts the holder if none runs, and returns its socket.
+    fn holder(&self) -> PathBuf {
+        let socket = holder::socket_in(&self.state_dir);
+        if let Err(error) = holder::ensure(&self.program, &socket) {
+            tracing::warn!(%error, "no holder: applications will see it when this daemon dies");
+        }
+        socket
+    }
+
+    fn directories(&self, module: &InstalledModule, rfs: &RfsConfig) -> Result<OpenVolume> {
+        let socket = self.holder();
+        let PeerLink { listen, peer, security } = self.links.of(module)?;
+        let settings = VolumeSettings {
+            module: module.id,
+            signature: module.signature,
+            rfs: rfs.clone(),
+            state_dir: self.state_dir.join("volume").join(&module.name),
+            listen,
+            peer,
+            security,
+            holder: Some(socket),
+            trust: SyncTrust::of(&self.state_dir, &module.name),
+            seed: self.seed,
+        };
+        create_private_dir(&settings.state_dir)
+            .with_context(|| settings.state_dir.display().to_string())?;
+        let (handle, news) = super::start(settings)?;
+        Ok(OpenVolume::Directories(handle, NewsRelay::start(module.id, news, self.inbox.clone())))
+    }
+}

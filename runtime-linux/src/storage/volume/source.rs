@@ -1,0 +1,446 @@
+//! Replicated directories in the role of source: the mounts, sockets and threads around
+//! `havre_replication::files::source`.
+//!
+//! Requests of the application are taken in a batch from each mount, submitted to the machine one
+//! by one, applied at once when it says so, shipped and answered. Marks are made durable in line;
+//! flushes run in the ring, syncs of whole file systems and the reading of a resynchronisation on
+//! helper threads. Shipping is in `source/shipping.rs`, the target's connection in
+//! `source/peer.rs`, copying in `source/copying.rs`.
+
+use std::{collections::HashMap, os::fd::BorrowedFd, path::PathBuf, sync::Arc};
+
+use havre_core::{
+    config::module::WriteMode,
+    generation::Generation,
+    ids::OpId,
+    machine::Machine as _,
+    replication::{
+        intent::{Intent, MarkId, MarkSet},
+        record::{FileId, FileTime, ReplicatedChange},
+        source::{
+            ApplyOutcome, ReplicationSource, RequestTicket, RequestVerdict, SourceConfig,
+            SourceInput, SourceOrder, SourceRequestKind, TICKETS_MAX,
+        },
+    },
+    rng::Rng,
+    time::Instant,
+};
+use havre_replication::{
+    driver::{SourceDriver as _, SourceDriverState},
+    files::{
+        directories::ReplicatedDirectories,
+        dirty_set::DirtySet,
+        exclusions::ExcludedEntries,
+        source::{AppliedChange, FileSource},
+    },
+};
+use havre_runtime::{
+    system::storage::is_disk_failure,
+    volume::{helper::HelperThread, listener::TargetConnection, verification::SourceVerification},
+};
+use rustix::io::Errno;
+
+use super::{
+    mounting, settings::VolumeSettings, strangers::ForeignWriters, trust::SyncTrust,
+    unseen::BackgroundSearch, uring::FlushRing, verification,
+};
+use crate::{
+    daemon::clock,
+    fuse::{AppliedOperation, FuseSession, MountOptions, Operation},
+    process::waker::Waker,
+};
+
+mod closing;
+mod copying;
+mod cork;
+mod driver;
+mod flushing;
+mod intake;
+mod meter;
+mod mounts;
+mod peer;
+mod shipping;
+mod strangers;
+mod verifying;
+mod yielding;
+
+use copying::ItemCopying;
+use cork::StreamCork;
+use flushing::Flushing;
+use intake::Intake;
+use shipping::Shipping;
+
+/// An open request of the application.
+#[expect(clippy::large_enum_variant, reason = "a box would be an allocation for each request")]
+enum PendingOperation {
+    Waiting(u8, Operation, MarkSet),
+    Flushing(u8, Operation),
+    Done(u8, AppliedOperation),
+}
+
+/// What the helper threads report.
+pub(super) enum SourceReport {
+    Synced(bool),
+    /// The file system was synced for this barrier.
+    Flushed(RequestTicket, std::io::Result<()>),
+    WrittenBack,
+}
+
+/// A data path that is source.
+pub(super) struct SourceDataPath {
+    pub(super) state: SourceDriverState,
+    pub(super) files: FileSource,
+    /// The search for what others changed before the start. No target is admitted before it ends:
+    /// `admissions` wait.
+    looking: Option<BackgroundSearch>,
+    admissions: Vec<(OpId, SourceOrder)>,
+    strangers: ForeignWriters,
+    sessions: Vec<FuseSession>,
+    directories: Vec<PathBuf>,
+    write: WriteMode,
+    intake: Intake,
+    pending: HashMap<RequestTicket, PendingOperation>,
+    free: Vec<RequestTicket>,
+    next_ticket: u32,
+    /// The order to end, until the kernel has handed over what it holds back.
+    closing: Option<(OpId, SourceOrder)>,
+    trust: SyncTrust,
+    flushing: Flushing,
+    syncer: HelperThread<SourceReport>,
+    shipping: Shipping,
+    peer: TargetConnection,
+    cork: StreamCork,
+    copying: ItemCopying,
+    verification: SourceVerification,
+    /// When noted modification times are set next; `None`: nothing has happened since the last
+    /// time.
+    settle_at: Option<Instant>,
+    settings: VolumeSettings,
+    /// Mounts that are gone, by their position.
+    gone: Vec<usize>,
+}
+
+/// How often noted modification times are set.
+const SETTLE_PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
+
+impl SourceDataPath {
+    /// Mounts over every directory. After a failure nothing is mounted.
+    #[expect(clippy::result_large_err, reason = "the table is given back, once in a mount")]
+    pub(super) fn start(
+        settings: &VolumeSettings,
+        mut table: DirtySet,
+        generation: Generation,
+        waker: &Arc<Waker>,
+    ) -> Result<Self, (DirtySet, String)> {
+        match Self::mount(settings) {
+            Ok((sessions, places)) => {
+                let rfs = &settings.rfs;
+                let bytes = havre_core::replication::item::REGION_BYTES;
+                let config = SourceConfig {
+                    syncs_prove: settings.trust.holds(),
+                    ..SourceConfig::new(settings.module, settings.signature, rfs, bytes)
+                };
+                let looking = BackgroundSearch::begin(&mut table, &places, waker);
+                let intent = Intent::recovered(table.marks());
+                let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
+                let machine = ReplicationSource::new(config, generation, intent, rng);
+                let files = FileSource::new(places.clone(), table);
+                Ok(Self {
+                    state: SourceDriverState::new(machine),
+                    copying: ItemCopying::new(places.clone(), files.history.counter(), waker),
+                    files,
+                    looking,
+                    admissions: Vec::new(),
+                    strangers: ForeignWriters::begin(settings, &places, waker, true),
+                    verification: SourceVerification::new(verification::setup(
+                        settings, &places, waker,
+                    )),
+                    sessions,
+                    directories: rfs.directories.iter().map(|dir| dir.dir.clone()).collect(),
+                    write: rfs.write,
+                    intake: Intake::default(),
+                    pending: HashMap::new(),
+                    free: Vec::new(),
+                    next_ticket: 0,
+                    closing: None,
+                    trust: settings.trust.clone(),
+                    flushing: Flushing::new(FlushRing::new(waker)),
+                    syncer: HelperThread::new("havre-sync", Arc::clone(waker)),
+                    shipping: Shipping::default(),
+                    peer: TargetConnection::new(settings.link()),
+                    cork: StreamCork::default(),
+                    settle_at: Some(clock::now() + SETTLE_PERIOD),
+                    settings: settings.clone(),
+                    gone: Vec::new(),
+                }
+                .look_for_strangers())
+            }
+            Err(error) => {
+                settings.rfs.directories.iter().for_each(|dir| mounting::close(settings, &dir.dir));
+                Err((table, error))
+            }
+        }
+    }
+
+    fn mount(
+        settings: &VolumeSettings,
+    ) -> Result<(Vec<FuseSession>, ReplicatedDirectories), String> {
+        let mut sessions = Vec::new();
+        let mut roots = Vec::new();
+        for (index, config) in settings.rfs.directories.iter().enumerate() {
+            let root = u8::try_from(index).map_err(|_| "more than 256 replicated directories")?;
+            let explain = |error: Errno| format!("{}: {error}", config.dir.display());
+            let options = MountOptions {
+                direct: config.direct,
+                ..MountOptions::new(root, settings.rfs.write)
+            };
+            let mut session = mounting::open(settings, &config.dir, options)?;
+            let parts = session.parts().map_err(explain)?;
+            let excluded = ExcludedEntries::new(config)?;
+            roots.push((super::fs::handle(parts.directory), excluded.clone()));
+            session.exclude(excluded);
+            sessions.push(session);
+        }
+        Ok((sessions, ReplicatedDirectories::new(roots)))
+    }
+
+    /// Bytes of frames that the target has not received.
+    #[cfg(test)]
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.shipping.kept_bytes()
+    }
+
+    /// Something else than the application has changed what lies under these marks.
+    fn marked(&mut self, marks: Vec<MarkId>, reason: String) {
+        marks.iter().for_each(|mark| self.files.history.doubt(*mark));
+        self.tell(SourceInput::Marked { marks, reason });
+    }
+
+    /// Marks what others changed before the start, once that is known, and then admits the target.
+    fn take_unseen(&mut self) -> bool {
+        let Some(looking) = &self.looking else { return false };
+        let Some(marks) = looking.ended(&mut self.files.dirty) else { return false };
+        self.looking = None;
+        let reason = "others have changed this copy".to_owned();
+        self.marked(marks, reason);
+        for (op, order) in std::mem::take(&mut self.admissions) {
+            self.tell(SourceInput::Order { op, order });
+        }
+        self.run();
+        true
+    }
+
+    /// Ends: unmounts, and gives the marks back.
+    pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
+        self.strangers.end(&mut self.files.dirty);
+        for (_, pending) in self.pending.drain() {
+            let (root, applied) = match pending {
+                PendingOperation::Waiting(root, operation, _)
+                | PendingOperation::Flushing(root, operation) => {
+                    let files = self.sessions[usize::from(root)].files();
+                    (root, files.applied(operation, Err(Errno::IO)))
+                }
+                PendingOperation::Done(root, mut applied) => {
+                    applied.fail(Errno::IO);
+                    (root, applied)
+                }
+            };
+            self.sessions[usize::from(root)].files().reply(applied);
+        }
+        settings.rfs.directories.iter().for_each(|dir| mounting::close(settings, &dir.dir));
+        self.files.dirty
+    }
+
+    /// Descriptors to poll for reading besides those of [`peer_poll`](Self::peer_poll).
+    pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
+        // The descriptor of a mount that is gone is always ready.
+        let mounted = self.sessions.iter().filter(|session| !session.has_ended());
+        mounted.map(FuseSession::fd).chain(self.flushing.ring.fd()).collect()
+    }
+
+    /// The connection's descriptors, and whether each waits to write.
+    pub(super) fn peer_poll(&self) -> Vec<rustix::event::PollFd<'_>> {
+        self.peer.awaited().collect()
+    }
+
+    /// When [`turn`](Self::turn) must be called even if nothing happens.
+    pub(super) fn deadline(&self) -> Instant {
+        let machine = self.state.machine.deadline().unwrap_or(Instant::FAR_FUTURE);
+        let machine = machine.min(self.copying.paused_until.unwrap_or(machine));
+        let machine = machine.min(self.verification.deadline().unwrap_or(machine));
+        machine.min(self.settle_at.unwrap_or(machine)).min(self.peer.deadline())
+    }
+
+    /// The loop was woken: any descriptor may be ready.
+    pub(super) fn woken(&mut self) {
+        self.peer.look();
+        self.cork.listen();
+    }
+
+    /// The loop is about to sleep: nothing more will come to be sent together. Says whether that
+    /// has given it something to do.
+    pub(super) fn rest(&mut self) -> bool {
+        let was_connected = self.peer.connection.is_some();
+        self.flush_peer();
+        was_connected != self.peer.connection.is_some()
+    }
+
+    /// Does what can be done now; says whether it did anything.
+    pub(super) fn turn(&mut self) -> bool {
+        let mut active = self.take_requests();
+
+        active |= self.take_flushes();
+        active |= self.take_reports();
+        active |= self.take_unseen() | self.take_strangers();
+        active |= self.take_peer();
+        if self.closing.is_some() && self.state.machine.is_held_up() {
+            // Otherwise the kernel's cache would wait for a target that is gone, and the end for
+            // the cache.
+            self.input(SourceInput::Part);
+        }
+        let now = clock::now();
+
+        active |= self.take_copied(now) | self.go_on_verifying(now);
+        let late = self.handle_timeout(now);
+        if self.settle_at.is_some_and(|at| at <= now) {
+            self.settle_at = None;
+            self.settle_times();
+        } else if (active || late) && self.settle_at.is_none() {
+            self.settle_at = Some(now + SETTLE_PERIOD);
+        }
+        self.start_copies();
+        if self.state.machine.awaits_target() || !self.cork.holds(now) {
+            self.flush_peer();
+        }
+        active | self.start_flushes()
+    }
+
+    fn submit(&mut self, root: u8, operation: Operation) {
+        let Some(ticket) = self.free.pop().or_else(|| self.new_ticket()) else {
+            // More than the kernel ever sends at once.
+            let files = self.sessions[usize::from(root)].files();
+            let applied = files.applied(operation, Err(Errno::AGAIN));
+            files.reply(applied);
+            return;
+        };
+        let only_barrier = operation.changes().iter().all(ReplicatedChange::is_barrier);
+        let expects_barrier = self.flushing.expects_barrier(root, &operation);
+        let kind = match (operation.is_barrier(), only_barrier) {
+            (true, true) => SourceRequestKind::Barrier,
+            (true, false) => SourceRequestKind::ChangeAndBarrier,
+            (false, _) if expects_barrier => SourceRequestKind::ChangeBeforeBarrier,
+            (false, _) => SourceRequestKind::Change,
+        };
+        self.flushing.hurried = expects_barrier.then_some(ticket);
+        let files = self.sessions[usize::from(root)].files();
+        let change =
+            self.files.request(&self.state.machine, files, operation.in_directory(root), kind);
+        self.pending.insert(ticket, PendingOperation::Waiting(root, operation, change.marks));
+        self.input(SourceInput::Submit { ticket, change });
+    }
+
+    fn new_ticket(&mut self) -> Option<RequestTicket> {
+        let ticket = RequestTicket(self.next_ticket);
+        (self.next_ticket < TICKETS_MAX).then(|| {
+            self.next_ticket += 1;
+            ticket
+        })
+    }
+
+    fn apply_operation(&mut self, ticket: RequestTicket) {
+        use ReplicatedChange::{Link, LinkOpen, Rename};
+        let Some(PendingOperation::Waiting(root, operation, marks)) = self.pending.remove(&ticket)
+        else {
+            unreachable!("a change is applied once");
+        };
+        let files = self.sessions[usize::from(root)].files();
+        if self.state.machine.ships() {
+            self.files.before_shipped_change(ticket, operation.in_directory(root), files);
+        }
+        let applied = files.apply(operation);
+        self.flushing.changed();
+        self.strangers.note_own_change();
+        let ended = match (applied.error(), applied.changes().is_empty()) {
+            (None, _) => ApplyOutcome::Changed,
+            (Some(_), true) => ApplyOutcome::Refused,
+            (Some(error), false) if is_disk_failure(&error.into()) => ApplyOutcome::DiskFailed,
+            (Some(_), false) => ApplyOutcome::Unsure,
+        };
+        let changes = (ended == ApplyOutcome::Changed).then(|| applied.changes());
+        let is_shipped = changes.is_some() && self.state.machine.ships();
+        let modified = is_shipped.then(|| self.time_to_ship(root, &applied)).flatten();
+        let operation = applied.operation().in_directory(root);
+        if operation
+            .changes
+            .iter()
+            .any(|it| matches!(it, Rename { .. } | Link { .. } | LinkOpen { .. }))
+        {
+            self.verification.names_moved();
+        }
+        let change = AppliedChange { ticket, marks, operation, changes, modified };
+        self.files.applied(&self.state.machine, change);
+        self.pending.insert(ticket, PendingOperation::Done(root, applied));
+        if ended == ApplyOutcome::Changed {
+            self.hurry(ticket);
+        }
+        self.tell(SourceInput::Applied { ticket, applied: ended });
+        if ended == ApplyOutcome::Unsure {
+            self.give_up_stream("an operation failed halfway".into());
+        }
+    }
+
+    fn time_to_ship(&mut self, root: u8, applied: &AppliedOperation) -> Option<(FileId, FileTime)> {
+        let sets = |change: &ReplicatedChange| matches!(change, ReplicatedChange::SetTimes { .. });
+        // With the write-back cache the kernel keeps the times of written files and reports them
+        // later.
+        let told_later = |change: &ReplicatedChange| {
+            self.write == WriteMode::Back && matches!(change, ReplicatedChange::Write { .. })
+        };
+        let changes = applied.changes();
+        let file = applied.operation().file()?;
+        if changes.iter().any(sets) || changes.iter().all(told_later) {
+            return None;
+        }
+        let files = self.sessions[usize::from(root)].files();
+        let stat = rustix::fs::fstat(files.descriptor(file.id)?).ok()?;
+        let nanoseconds = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
+        Some((file.id, FileTime { seconds: stat.st_mtime, nanoseconds }))
+    }
+
+    fn reply(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
+        let error = match verdict {
+            RequestVerdict::AsApplied => None,
+            RequestVerdict::Fenced | RequestVerdict::LocalFailure => Some(Errno::IO),
+        };
+        let pending = self.pending.remove(&ticket).expect("a request is answered once");
+        self.free.push(ticket);
+        let (root, applied) = match pending {
+            PendingOperation::Waiting(root, operation, _)
+            | PendingOperation::Flushing(root, operation) => {
+                let files = self.sessions[usize::from(root)].files();
+                (root, files.applied(operation, Err(error.unwrap_or(Errno::IO))))
+            }
+            PendingOperation::Done(root, mut applied) => {
+                if let Some(error) = error {
+                    applied.fail(error);
+                }
+                (root, applied)
+            }
+        };
+        self.sessions[usize::from(root)].files().reply(applied);
+    }
+
+    fn take_reports(&mut self) -> bool {
+        let mut active = false;
+        while let Some(report) = self.syncer.result() {
+            match report {
+                SourceReport::Synced(ok) => self.tell(SourceInput::Synced { ok }),
+                SourceReport::Flushed(ticket, result) => self.flushed(ticket, result),
+                SourceReport::WrittenBack => self.close(),
+            }
+            active = true;
+            self.run();
+        }
+        active
+    }
+}

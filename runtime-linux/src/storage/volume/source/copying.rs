@@ -1,0 +1,302 @@
+//! Copying items beside the application: a helper thread reads and compares, the loop ships.
+//!
+//! The thread's steps come to the loop in batches (`copying/link.rs`), and the loop gives each its
+//! place in the stream. It takes a batch only while the window has room and the copy's pace allows
+//! it, so a slow target stops the thread. Cancelling closes the channels: the thread's work ends,
+//! nothing is reported.
+
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    mpsc::{Receiver, Sender},
+};
+
+use havre_core::{
+    replication::{
+        intent::MarkId,
+        item::{ResyncStep, StepAnswer},
+        quarantine::CopySize,
+        source::{ResyncInput, SourceInput},
+        stream::{STREAM_PROTOCOL, ToTarget},
+    },
+    status::ResyncProgress,
+    time::Instant,
+};
+use havre_replication::{
+    driver::{SourceDriver as _, SourceLink as _},
+    files::{
+        directories::ReplicatedDirectories,
+        history::{ChangeCounter, CopyOrder},
+        resync::{CopyStop, CopyTally, ResyncSource, copy_size},
+    },
+};
+use havre_runtime::volume::helper::HelperThread;
+
+use self::link::{ChannelLink, EncodedStep, PayloadPool};
+use super::{SourceDataPath, meter::CopyMeter, yielding::CopyYield};
+use crate::{daemon::clock, process::waker::Waker, storage::volume::quarantined::directory_sizes};
+
+mod link;
+
+/// What the thread reports.
+enum CopyingReport {
+    /// `passed`: bytes that were dealt with since the last report.
+    Steps {
+        item: MarkId,
+        steps: Vec<EncodedStep>,
+        passed: u64,
+    },
+    Done {
+        items: Vec<MarkId>,
+        tally: CopyTally,
+    },
+    Failed {
+        error: String,
+    },
+}
+
+/// One resynchronisation: from its first item until it ends or is cancelled.
+struct CopyingRound {
+    reports: Receiver<CopyingReport>,
+    answers: Sender<StepAnswer>,
+    worker: Arc<Mutex<(ResyncSource, ChannelLink)>>,
+    pool: PayloadPool,
+    /// Ordered, and not given to the thread yet.
+    due: Vec<(MarkId, CopyOrder)>,
+    hinted: bool,
+    meter: CopyMeter,
+    /// The sizes for which the target has asked.
+    sizes: Arc<Mutex<Option<Vec<CopySize>>>>,
+}
+
+impl CopyingRound {
+    fn new(source: ResyncSource, waker: &Arc<Waker>) -> Self {
+        let pool = PayloadPool::default();
+        let (link, reports, answers) = ChannelLink::new(pool.clone(), waker);
+        let worker = Arc::new(Mutex::new((source, link)));
+        let meter = CopyMeter::default();
+        let sizes = Arc::default();
+        Self { reports, answers, worker, pool, due: Vec::new(), hinted: false, meter, sizes }
+    }
+}
+
+/// The threads, and what they have made.
+pub(super) struct ItemCopying {
+    /// Comes before the threads, so that it is dropped first: dropping one waits for its job, and
+    /// the job may wait for this end of the channels.
+    round: CopyingRound,
+    reader: HelperThread<()>,
+    measurer: HelperThread<()>,
+    places: ReplicatedDirectories,
+    waker: Arc<Waker>,
+    changes: ChangeCounter,
+    /// The version of the stream for the next round.
+    pub(super) protocol: u16,
+    yielding: CopyYield,
+    pub(super) paused_until: Option<Instant>,
+    /// The step that the machine is being told of.
+    pub(super) step: Option<EncodedStep>,
+}
+
+impl ItemCopying {
+    pub(super) fn new(
+        places: ReplicatedDirectories,
+        changes: ChangeCounter,
+        waker: &Arc<Waker>,
+    ) -> Self {
+        Self {
+            round: CopyingRound::new(
+                ResyncSource::new(places.clone(), changes.clone(), STREAM_PROTOCOL),
+                waker,
+            ),
+            reader: HelperThread::new("havre-resync", Arc::clone(waker)),
+            measurer: HelperThread::new("havre-measure", Arc::clone(waker)),
+            places,
+            waker: Arc::clone(waker),
+            changes,
+            protocol: STREAM_PROTOCOL,
+            yielding: CopyYield::default(),
+            paused_until: None,
+            step: None,
+        }
+    }
+
+    pub(super) fn order(&mut self, item: MarkId, order: CopyOrder) {
+        self.round.due.push((item, order));
+    }
+
+    /// Finds the size of the data beside a full copy, for its progress.
+    pub(super) fn measure(&mut self) {
+        let size = Arc::downgrade(self.round.meter.size.insert(Arc::default()));
+        let mut places = self.places.clone();
+        self.measurer.run(move |_| {
+            let bytes = copy_size(&mut places, || size.strong_count() > 0);
+            if let (Some(bytes), Some(size)) = (bytes, size.upgrade()) {
+                size.get_or_init(|| bytes);
+            }
+        });
+    }
+
+    /// Finds the size of each directory for the target, which decides whether it may be replaced.
+    pub(super) fn measure_directories(&self) {
+        let (answer, mut places) = (Arc::clone(&self.round.sizes), self.places.clone());
+        self.measurer.run(move |_| {
+            let sizes = directory_sizes(&mut places);
+            *answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(sizes);
+        });
+    }
+
+    pub(super) fn progress(&self, counted: ResyncProgress) -> ResyncProgress {
+        self.round.meter.corrected(counted)
+    }
+
+    /// Hands the target's answer to the thread.
+    pub(super) fn answer(&self, answer: StepAnswer) {
+        // A thread that has ended its round wants no answer.
+        let _ = self.round.answers.send(answer);
+    }
+
+    /// Takes the memory of a payload back.
+    pub(super) fn give_back(&self, buffer: Vec<u8>) {
+        if self.round.hinted {
+            self.round.pool.put(buffer);
+        }
+    }
+
+    /// Gives the thread what was ordered, all at once: it asks about one item while the target
+    /// works on another.
+    fn dispatch(&mut self, hints: impl FnOnce() -> Vec<ResyncStep>) {
+        let (items, orders): (Vec<_>, Vec<_>) = self.round.due.drain(..).unzip();
+        let Some(first) = items.first().copied() else { return };
+        let hints = if self.round.hinted { Vec::new() } else { hints() };
+        self.round.hinted = true;
+        let worker = Arc::downgrade(&self.round.worker);
+        self.reader.run(move |_| {
+            let Some(worker) = worker.upgrade() else { return };
+            let (copier, link) = &mut *worker.lock().unwrap_or_else(PoisonError::into_inner);
+            link.item = first;
+            let copied = copier.hint(&hints, link).and_then(|()| copier.copy(&orders, link));
+            // The loop may have cancelled meanwhile.
+            let _ = link.conclude(match copied {
+                Ok(tally) => CopyingReport::Done { items, tally },
+                Err(CopyStop::Cancelled) => return,
+                Err(error) => CopyingReport::Failed { error: error.to_string() },
+            });
+        });
+    }
+}
+
+impl SourceDataPath {
+    /// Ends the round without a report, and frees its memory.
+    pub(super) fn end_round(&mut self) {
+        let ItemCopying { round, places, changes, protocol, waker, .. } = &mut self.copying;
+        *round =
+            CopyingRound::new(ResyncSource::new(places.clone(), changes.clone(), *protocol), waker);
+        self.files.history.discard();
+    }
+
+    /// The application has made requests.
+    pub(super) fn note_served(&mut self, requests: u32) {
+        if self.state.machine.is_in_first_pass() {
+            self.copying.yielding.served(clock::now(), requests);
+        }
+    }
+
+    /// Until when no step is shipped: for the cap, or for the application.
+    fn copy_pause(&mut self, now: Instant) -> Option<Instant> {
+        let capped = Some(self.state.machine.copy_resumes_at()).filter(|until| *until > now);
+        let yields = self.state.machine.is_in_first_pass();
+        capped.max(yields.then(|| self.copying.yielding.pause(now)).flatten())
+    }
+
+    /// Takes one report of the thread, so that the application is served in between.
+    pub(super) fn take_copied(&mut self, now: Instant) -> bool {
+        // Nothing comes this way; the call tells of a panic.
+        self.copying.reader.result();
+        let sizes = self.copying.round.sizes.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(sizes) = sizes {
+            self.cork.pull();
+            self.shipping.send(&ToTarget::Sizes(sizes), &mut self.peer);
+            return true;
+        }
+        // A report that is left in the channel stops the thread that reads; an acknowledgement or
+        // the deadline wakes this one.
+        self.copying.paused_until = self.copy_pause(now);
+        let may = self.state.machine.has_room(now) && self.copying.paused_until.is_none();
+        let report = may.then(|| self.copying.round.reports.try_recv().ok()).flatten();
+        let active = report.is_some();
+        match report {
+            Some(CopyingReport::Steps { item, steps, passed }) => {
+                self.copying.round.meter.passed += passed;
+                steps.into_iter().for_each(|step| self.take_step(item, step));
+            }
+            Some(CopyingReport::Done { items, tally }) => self.take_done(&items, tally),
+            Some(CopyingReport::Failed { error }) => {
+                // The secondary would otherwise report only that the connection has ended.
+                let reason = format!("the primary cannot send its copy: {error}");
+                self.link().send(&ToTarget::Refused { reason });
+                self.input(SourceInput::Resync(ResyncInput::Failed { error }));
+            }
+            None => {}
+        }
+        active
+    }
+
+    /// Starts the copies that were ordered in this turn.
+    pub(super) fn start_copies(&mut self) {
+        let table = &self.files.dirty;
+        self.copying.dispatch(|| table.hints());
+    }
+
+    fn take_step(&mut self, item: MarkId, step: EncodedStep) {
+        let bytes = u32::try_from(step.payload.len()).unwrap_or(u32::MAX);
+        self.copying.round.meter.sent += u64::from(bytes);
+        self.copying.step = Some(step);
+        self.input(SourceInput::Resync(ResyncInput::Step { item, bytes }));
+    }
+
+    fn take_done(&mut self, items: &[MarkId], mut tally: CopyTally) {
+        (self.copying.round.meter.passed, self.copying.round.meter.sent) = (0, 0);
+        for item in items.iter().copied() {
+            // The machine needs only the sums.
+            let CopyTally { compared: bytes_compared, copied: bytes_copied } =
+                std::mem::take(&mut tally);
+            let done = ResyncInput::Done { item, bytes_compared, bytes_copied };
+            self.tell(SourceInput::Resync(done));
+        }
+        self.run();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, sync::mpsc::channel, thread, time::Duration};
+
+    use havre_core::replication::{item::MarkedItem, record::Location};
+    use havre_replication::files::exclusions::ExcludedEntries;
+    use tempfile::tempdir;
+
+    use super::*;
+    use crate::storage::volume::{fs::root_handle, testkit::until};
+
+    #[test]
+    fn it_ends_while_the_target_owes_an_answer() {
+        let dir = tempdir().expect("tempdir");
+        fs::write(dir.path().join("f"), b"text").expect("write");
+        let places = ReplicatedDirectories::new([(
+            root_handle(dir.path()).expect("open"),
+            ExcludedEntries::default(),
+        )]);
+        let waker = Arc::new(Waker::new().expect("a descriptor"));
+        let mut copying = ItemCopying::new(places, ChangeCounter::default(), &waker);
+        let file = MarkedItem::File { file: Location::new(0, *b"f") };
+        copying.round.due.push((MarkId(1), file.into()));
+        copying.dispatch(Vec::new);
+        until("a report", || copying.round.reports.try_recv().is_ok());
+        let (done, ended) = channel();
+        thread::spawn(move || {
+            drop(copying);
+            done.send(()).expect("the test waits");
+        });
+        ended.recv_timeout(Duration::from_secs(10)).expect("nobody will answer any more");
+    }
+}

@@ -1,0 +1,30 @@
+//! Carries out the steps of a verification. This thread applies and ships each change at once, so
+//! between two requests the copy is exactly at the last position of the stream.
+
+use havre_core::{replication::source::SourceInput, time::Instant};
+use havre_replication::driver::SourceDriver as _;
+use havre_runtime::volume::verification::VerificationStep;
+
+use super::SourceDataPath;
+
+impl SourceDataPath {
+    pub(super) fn go_on_verifying(&mut self, now: Instant) -> bool {
+        self.verification.turn(now, self.state.machine.synchronised());
+        let mut active = false;
+        while let Some(step) = self.verification.next_step() {
+            active = true;
+            match step {
+                VerificationStep::Ship(body) => self.tell(SourceInput::Verify(body)),
+                VerificationStep::Exact { number, .. } => {
+                    if let Some(body) = self.verification.describe_now(number) {
+                        self.tell(SourceInput::Verify(body));
+                    }
+                }
+                VerificationStep::Resync(reason) => self.marked(Vec::new(), reason),
+                VerificationStep::News(news) => self.state.reports.events.push(news),
+            }
+            self.run();
+        }
+        active
+    }
+}

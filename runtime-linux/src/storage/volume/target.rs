@@ -1,0 +1,436 @@
+//! Replicated directories in the role of target: the socket and threads around
+//! `havre_replication::files::target`.
+//!
+//! While it follows, the directory is read-only for everybody else: a read-only bind mount lies
+//! over it, so that readers see what is replicated at once and without this process; changes go
+//! through descriptors opened before. What arrives in one batch is acknowledged first and carried
+//! out then; syncs run beside.
+
+use std::{collections::VecDeque, ops::Range, os::fd::BorrowedFd, sync::Arc};
+
+use havre_core::{
+    effect::VolumeNews,
+    generation::Generation,
+    ids::Seq,
+    machine::{Machine as _, earliest},
+    replication::{
+        intent::MarkId,
+        stream::{ItemKey, StreamElement, ToSource, ToTarget, split_frame},
+        target::{ReplicationTarget, TargetConfig, TargetInput},
+    },
+    time::Instant,
+};
+use havre_replication::{
+    driver::{TargetDriver, TargetDriverState, TargetLink},
+    files::{
+        apply::ChangeApplier,
+        directories::ReplicatedDirectories,
+        dirty_set::DirtySet,
+        exclusions::ExcludedEntries,
+        target::{ElementFailure, FileTarget, UnflushedFile},
+    },
+};
+use havre_runtime::volume::{
+    dialer::{ANSWER_LIMIT, FromSource, SourceConnection},
+    helper::HelperThread,
+    pace::SyncPace,
+    verification::TargetVerification,
+};
+use rustix::event::PollFd;
+
+pub(super) mod duty;
+mod marks;
+mod quarantine;
+mod strangers;
+
+use self::{marks::MarksSearch, quarantine::TargetQuarantine};
+use super::{
+    fs::{descriptor, root_handle},
+    readonly,
+    settings::VolumeSettings,
+    strangers::ForeignWriters,
+    unseen::BackgroundSearch,
+    uring::FlushRing,
+    usable, verification,
+};
+use crate::{daemon::clock, process::waker::Waker};
+
+/// How many files a target keeps open.
+fn open_max() -> usize {
+    usize::try_from(crate::process::open_files::raise() / 2).unwrap_or(usize::MAX).min(16_384)
+}
+
+/// An element that waits for its turn.
+struct WaitingElement {
+    seq: Seq,
+    element: StreamElement,
+    payload: Range<usize>,
+}
+
+/// A data path that is target.
+pub(super) struct TargetDataPath {
+    state: TargetDriverState,
+    files: FileTarget,
+    /// The search for what others changed before the start. No connection is made before it ends.
+    looking: Option<BackgroundSearch>,
+    strangers: ForeignWriters,
+    quarantine: TargetQuarantine,
+    settings: VolumeSettings,
+    peer: SourceConnection,
+    waiting: VecDeque<WaitingElement>,
+    ring: FlushRing,
+    flushes: usize,
+    flushes_ok: bool,
+    pace: SyncPace,
+    syncer: HelperThread<bool>,
+    marks_search: MarksSearch,
+    verification: TargetVerification,
+}
+
+impl TargetDataPath {
+    /// Covers the directories and begins to connect.
+    #[expect(clippy::result_large_err, reason = "the table is given back, once in a role")]
+    pub(super) fn start(
+        settings: &VolumeSettings,
+        mut table: DirtySet,
+        generation: Generation,
+        waker: &Arc<Waker>,
+    ) -> Result<Self, (DirtySet, String)> {
+        let parts = Self::prepare(settings, waker).and_then(|(places, ring, syncer)| {
+            Ok((TargetQuarantine::begin(settings, &places, waker)?, places, ring, syncer))
+        });
+        let (mut quarantine, mut places, ring, syncer) = match parts {
+            Ok(parts) => parts,
+            Err(error) => {
+                settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
+                return Err((table, error));
+            }
+        };
+        let repair = verification::prepare_repair(settings, &mut places, &mut table);
+        quarantine.has_news |= repair.is_some();
+        // What an earlier role wrote may be in the cache only, and later syncs may cover only files
+        // that change from here on.
+        let mut applier = ChangeApplier::new(places, open_max());
+        let synced = settings.trust.sync_everything(applier.places());
+        if synced.is_err() && table.persist(&[MarkId::EVERYTHING]).is_err() {
+            settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
+            return Err((table, "the local disk cannot be synced".into()));
+        }
+        let looking = BackgroundSearch::begin(&mut table, applier.places(), waker);
+        let config = TargetConfig {
+            module: settings.module,
+            signature: settings.signature,
+            generation,
+            answer_timeout: ANSWER_LIMIT,
+        };
+        let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
+        state.reports.events = repair.unwrap_or_default();
+        Ok(Self {
+            state,
+            looking,
+            strangers: ForeignWriters::begin(settings, applier.places(), waker, false),
+            verification: TargetVerification::new(verification::setup(
+                settings,
+                applier.places(),
+                waker,
+            )),
+            files: FileTarget::new(table, applier),
+            quarantine,
+            settings: settings.clone(),
+            peer: SourceConnection::new(settings.link()),
+            waiting: VecDeque::new(),
+            ring,
+            flushes: 0,
+            flushes_ok: true,
+            pace: SyncPace::default(),
+            syncer,
+            marks_search: MarksSearch::new(waker),
+        })
+    }
+
+    fn prepare(
+        settings: &VolumeSettings,
+        waker: &Arc<Waker>,
+    ) -> Result<(ReplicatedDirectories, FlushRing, HelperThread<bool>), String> {
+        let mut roots = Vec::new();
+        for config in &settings.rfs.directories {
+            let explain = |error: std::io::Error| format!("{}: {error}", config.dir.display());
+            roots.push((root_handle(&config.dir).map_err(explain)?, ExcludedEntries::new(config)?));
+            readonly::cover(&config.dir).map_err(explain)?;
+        }
+        let ring = FlushRing::new(waker);
+        let syncer = HelperThread::new("havre-sync", Arc::clone(waker));
+        Ok((ReplicatedDirectories::new(roots), ring, syncer))
+    }
+
+    pub(super) fn places(&mut self) -> &ReplicatedDirectories {
+        self.files.applier.places()
+    }
+
+    /// Ends: uncovers the directories, and gives the marks back.
+    pub(super) fn end(mut self) -> DirtySet {
+        self.strangers.end(&mut self.files.dirty);
+        self.settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
+        self.files.dirty
+    }
+
+    pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
+        self.ring.fd().into_iter().collect()
+    }
+
+    pub(super) fn peer_poll(&self) -> Vec<PollFd<'_>> {
+        self.peer.awaited().collect()
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        let machine = self.state.machine.deadline().filter(|_| !self.waits());
+        let machine = earliest(machine, self.quarantine.deadline());
+        earliest(machine, self.peer.deadline()).unwrap_or(Instant::FAR_FUTURE)
+    }
+
+    /// Does what can be done now; says whether it did anything.
+    pub(super) fn turn(&mut self) -> bool {
+        let now = clock::now();
+        let mut active =
+            self.take_strangers() | self.turn_quarantine(now) | self.take_searched_marks();
+        if let Some(looking) = &self.looking {
+            let ended = looking.ended(&mut self.files.dirty).is_some();
+            self.looking.take_if(|_| ended);
+            active |= ended;
+        } else if !self.waits() {
+            self.handle_timeout(now);
+        }
+        active |= self.take_peer(now);
+        while let Some((_, result)) = self.ring.completed() {
+            active = true;
+            self.flushes -= 1;
+            self.flushes_ok &= self.settings.trust.heed(result).is_ok();
+            if self.flushes == 0 {
+                self.input(TargetInput::Synced { ok: self.flushes_ok });
+            }
+        }
+        while let Some(ok) = self.syncer.result() {
+            active = true;
+            self.input(TargetInput::Synced { ok });
+        }
+        while let Some(answer) = self.verification.next_answer() {
+            self.peer.send(&answer);
+        }
+        self.state.reports.events.extend(self.verification.news.take());
+        self.flush();
+        if let Err(error) = self.ring.submit() {
+            tracing::error!(%error, "the disk ring takes nothing");
+        }
+        active
+    }
+
+    fn lose(&mut self, reason: &str) {
+        self.peer.drop_connection();
+        self.input(TargetInput::Disconnected { reason: reason.to_owned() });
+        assert!(
+            self.waiting.is_empty(),
+            "what has arrived is carried out before a loss is noticed"
+        );
+    }
+
+    fn flush(&mut self) {
+        if let Err(reason) = self.peer.flush() {
+            self.lose(&reason);
+        }
+    }
+
+    fn take_peer(&mut self, now: Instant) -> bool {
+        match self.peer.receive(now) {
+            Ok(FromSource::Nothing) => return false,
+            Ok(FromSource::Established) => {
+                self.input(TargetInput::Connected);
+            }
+            Ok(FromSource::Bytes) => self.take_batch(),
+            Err(reason) => self.lose(&reason),
+        }
+        true
+    }
+
+    /// Takes everything that has arrived, acknowledges it, then carries it out.
+    fn take_batch(&mut self) {
+        let Some(connection) = &mut self.peer.connection else { return };
+        let (input, arrived) = connection.lend_input();
+        let mut used = arrived.start;
+        let mut fault = None;
+        while self.peer.connection.is_some() {
+            match split_frame::<ToTarget>(&input[used..]) {
+                Ok(Some((message, payload, len))) => {
+                    let end = used + len;
+                    self.take_message(message, end - payload.len()..end);
+                    used = end;
+                }
+                Ok(None) => break,
+                Err(error) => {
+                    fault = Some(error.to_string());
+                    break;
+                }
+            }
+        }
+        // Before the acknowledgement, so that the copy shows a change right after its barrier.
+        let saved = self.files.save_marks();
+        self.input(TargetInput::BatchEnd);
+        if let Err(error) = self.peer.flush() {
+            // Acted on below, after what has arrived was carried out with its bytes.
+            fault.get_or_insert(error);
+        }
+        self.apply_due(&input, saved);
+        self.input(TargetInput::BatchEnd);
+        if let Some(connection) = &mut self.peer.connection {
+            connection.return_input(input, used - arrived.start);
+        }
+        if let Some(fault) = fault {
+            self.lose(&fault);
+        }
+    }
+
+    fn take_message(&mut self, message: ToTarget, payload: Range<usize>) {
+        match message {
+            ToTarget::Element { seq, element } => {
+                if self.accepts(seq, &element) {
+                    self.waiting.push_back(WaitingElement { seq, element, payload });
+                }
+            }
+            ToTarget::Sizes(sizes) => self.compare_sizes(&sizes),
+            other => {
+                if let ToTarget::Accept { protocol, .. } = other {
+                    self.quarantine.protocol = protocol;
+                }
+                self.input(TargetInput::Message(other));
+            }
+        }
+    }
+
+    /// `saved`: whether the marks of these elements are durable.
+    fn apply_due(&mut self, input: &[u8], saved: Result<(), String>) {
+        while let Some(waiting) = self.waiting.pop_front() {
+            let payload = input.get(waiting.payload.clone()).unwrap_or_default();
+            let result = saved.clone().and_then(|()| self.carry_out(&waiting.element, payload));
+            self.input(TargetInput::Applied { seq: waiting.seq, result });
+        }
+        if let Err(error) = saved {
+            self.tell(TargetInput::Spoiled { error });
+        }
+    }
+
+    fn carry_out(&mut self, element: &StreamElement, payload: &[u8]) -> Result<(), String> {
+        let answer = match element {
+            StreamElement::Verify(body) => {
+                self.verification.take(body)?.map(|question| self.verification.answer_now(question))
+            }
+            _ => {
+                let is_step = matches!(element, StreamElement::Item { .. });
+                is_step.then(|| self.quarantine.refusal()).flatten().map_or(Ok(()), Err)?;
+                let done = self.files.carry_out(element, payload);
+                self.strangers.note_own_change();
+                done.map_err(|failure| self.in_words(failure))?
+            }
+        };
+        answer.iter().for_each(|answer| self.peer.send(answer));
+        Ok(())
+    }
+
+    fn in_words(&mut self, ElementFailure { text, cause }: ElementFailure) -> String {
+        let Some(error) = cause else { return text };
+        let question = self.ask_for_room(&error);
+        question.unwrap_or_else(|| usable::disk_in_words(&self.settings, &error, text))
+    }
+
+    fn flush_files(&mut self, files: &[UnflushedFile]) {
+        if let [only] = files
+            && self.pace.allows()
+        {
+            let begun = std::time::Instant::now();
+            let ok = self.settings.trust.sync_file(descriptor(&*only.file), only.only_data).is_ok();
+            self.pace.took(begun.elapsed());
+            return self.tell(TargetInput::Synced { ok });
+        }
+        self.flushes_ok = true;
+        for (UnflushedFile { file, only_data }, token) in files.iter().zip(0..) {
+            match self.ring.flush(token, Arc::clone(descriptor(&**file)), *only_data) {
+                Ok(()) => self.flushes += 1,
+                Err(_) => self.flushes_ok = false,
+            }
+        }
+        if self.flushes == 0 {
+            self.tell(TargetInput::Synced { ok: self.flushes_ok });
+        }
+    }
+}
+
+impl TargetLink for TargetDataPath {
+    fn connect(&mut self, now: Instant) -> Result<(), String> {
+        self.marks_search.cancel();
+        self.peer.connect(now)
+    }
+
+    fn send(&mut self, message: &ToSource) {
+        self.peer.send(message);
+    }
+
+    fn disconnect(&mut self, now: Instant) {
+        self.marks_search.cancel();
+        self.peer.disconnect(now);
+    }
+}
+
+impl TargetDriver for TargetDataPath {
+    fn state(&mut self) -> &mut TargetDriverState {
+        &mut self.state
+    }
+
+    fn link(&mut self) -> &mut impl TargetLink {
+        self
+    }
+
+    fn now(&self) -> Instant {
+        clock::now()
+    }
+
+    fn begin_stream(&mut self) {
+        // Nothing of the last stream is bound, compared or kept.
+        self.files.applier.unbind_all();
+        self.compare_copies();
+    }
+
+    fn forget_marks(&mut self) {
+        self.files.dirty.clear_all();
+    }
+
+    fn mark(&mut self, items: &[ItemKey]) {
+        self.files.mark(items);
+    }
+
+    fn unmark(&mut self, items: &[ItemKey]) {
+        self.files.unmark(items);
+    }
+
+    fn sync_all(&mut self) {
+        if let Some(files) = self.files.take_unflushed() {
+            return self.flush_files(&files);
+        }
+        let places = self.files.applier.places().clone();
+        let trust = self.settings.trust.clone();
+        self.syncer.run(move |results| {
+            let ok = trust.sync_everything(&places).is_ok();
+            // The loop may have ended.
+            let _ = results.send(ok);
+        });
+    }
+
+    fn observe(&mut self, event: &VolumeNews) {
+        match event {
+            VolumeNews::CaughtUp { .. } => {
+                self.settings.trust.restore();
+                self.files.dirty.resync_ended();
+                self.end_quarantine();
+            }
+            VolumeNews::PeerLost { .. } | VolumeNews::Failed { .. } => self.report_quarantine(),
+            _ => {}
+        }
+    }
+}

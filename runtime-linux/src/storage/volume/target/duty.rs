@@ -1,0 +1,213 @@
+//! Decides to which replicated directories a quarantine applies, and makes that durable before the
+//! target changes anything.
+//!
+//! | reason | directories |
+//! |---|---|
+//! | the control loop says so: initial sync, forced primary, split brain | all |
+//! | a verification has found differences; files may have been renamed since | all |
+//! | the directory is new in the module, or one of its exclusions was removed | that one |
+//! | somebody unmounted it while it was replicated | that one |
+//! | its label shows that it holds another copy | that one |
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use havre_core::{
+    config::module::ReplicatedConfig,
+    generation::Generation,
+    replication::{intent::MarkId, quarantine::CopyReplacement},
+    status::KeptAside,
+};
+use havre_replication::files::dirty_set::DirtySet;
+use havre_runtime::volume::{
+    quarantine::{QuarantineDuty, QuarantineRecords},
+    verification::known_results,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::storage::volume::{
+    label::{CopyLabels, DirectoryFinding},
+    quarantined::{forget_replicated_files, kept_aside},
+    settings::VolumeSettings,
+};
+
+/// The record of what was replicated when this node last took a role.
+const SCOPE: &str = "replicated-scope";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct DirectoryScope {
+    dir: PathBuf,
+    excluded_paths: Vec<PathBuf>,
+    excluded_names: Vec<String>,
+}
+
+impl DirectoryScope {
+    fn of(config: &ReplicatedConfig) -> Self {
+        Self {
+            dir: config.dir.clone(),
+            excluded_paths: config.excluded_paths.clone(),
+            excluded_names: config.excluded_names.clone(),
+        }
+    }
+
+    /// Whether everything that `now` replicates was certainly replicated under this scope too.
+    fn covers(&self, now: &Self) -> bool {
+        // An expression that starts with `!` selects names, so a further one replicates more.
+        let selections = |scope: &Self| -> Vec<String> {
+            scope.excluded_names.iter().filter(|name| name.starts_with('!')).cloned().collect()
+        };
+        let selected = selections(self);
+        self.dir == now.dir
+            && self.excluded_paths.iter().all(|path| now.excluded_paths.contains(path))
+            && self.excluded_names.iter().all(|name| now.excluded_names.contains(name))
+            && (selected.is_empty() || selections(now).iter().all(|name| selected.contains(name)))
+    }
+}
+
+fn scopes(settings: &VolumeSettings) -> Vec<DirectoryScope> {
+    settings.rfs.directories.iter().map(DirectoryScope::of).collect()
+}
+
+/// Saves the duty for the resync that follows. It must be called before the directories are
+/// labelled, because a foreign copy cannot be recognised afterwards.
+pub(in crate::storage::volume) fn before_following(
+    settings: &VolumeSettings,
+    labels: &CopyLabels,
+    table: &mut DirtySet,
+    generation: Generation,
+    keep_aside: Option<Generation>,
+) -> Result<(), String> {
+    let records = QuarantineRecords::at(&settings.state_dir);
+    let saved = records.duty();
+    let pending = saved.as_ref().ok().and_then(Option::as_ref);
+    let name = keep_aside.unwrap_or(generation).to_string();
+    let mut duty = pending.cloned().unwrap_or(QuarantineDuty { name, ..Default::default() });
+    let is_at_risk =
+        keep_aside.is_some() || !known_results(&settings.state_dir).differences().is_empty();
+    // A damaged record was a duty too.
+    let applies_to_all = is_at_risk && !duty.covers_history || saved.is_err();
+    let (now, mut is_widened) = (scopes(settings), false);
+    let before = scope_before(&records, table, &now);
+    for scope in &now {
+        let finding = labels.look(&scope.dir);
+        let is_covered = before.iter().any(|old| old.covers(scope));
+        if applies_to_all || !is_covered || matches!(finding, DirectoryFinding::Foreign(_)) {
+            let is_related = finding == DirectoryFinding::Known;
+            let sides = CopyReplacement { is_related, ..Default::default() };
+            duty.directories.insert(scope.dir.clone(), sides);
+            is_widened = true;
+        }
+    }
+    if is_widened {
+        duty.covers_history |= applies_to_all;
+        (duty.is_cleared, duty.question) = (false, None);
+        // A consent without a duty was given in advance, for the initial sync.
+        let withdrawn = if pending.is_some() { records.withdraw_consent() } else { Ok(()) };
+        withdrawn
+            .and_then(|()| forget_replicated_files(&settings.state_dir))
+            .and_then(|()| records.save_duty(&duty))
+            .map_err(|error| format!("the quarantine cannot be prepared: {error}"))?;
+    }
+    note_scope(settings, &records, table);
+    Ok(())
+}
+
+/// What this node replicated in its last role; empty if that is not known.
+fn scope_before(
+    records: &QuarantineRecords,
+    table: &DirtySet,
+    now: &[DirectoryScope],
+) -> Vec<DirectoryScope> {
+    match records.read::<Vec<DirectoryScope>>(SCOPE) {
+        Ok(Some(before)) if before != now => before,
+        // Earlier releases write no such record. The write-intent log knows whether the scope
+        // changed, though not how.
+        Ok(_) if !table.is_rescoped() => now.to_vec(),
+        _ => Vec::new(),
+    }
+}
+
+/// Somebody has unmounted a replicated directory, so anything may be written there unseen. The next
+/// resync compares everything, and quarantines there as in a directory that is new in the module.
+pub(in crate::storage::volume) fn lay_bare(
+    settings: &VolumeSettings,
+    bare: &Path,
+    table: &mut DirtySet,
+) {
+    let records = QuarantineRecords::at(&settings.state_dir);
+    let mut replicated = scope_before(&records, table, &scopes(settings));
+    replicated.retain(|scope| scope.dir != bare);
+    let marked = table.persist(&[MarkId::EVERYTHING]).map_err(io::Error::other);
+    if let Err(error) = marked.and(records.write(SCOPE, &replicated)) {
+        tracing::error!(%error, "what may differ cannot be noted");
+    }
+}
+
+/// This node's copy is the reference from now on, so it owes no quarantine.
+pub(in crate::storage::volume) fn before_serving(settings: &VolumeSettings, table: &mut DirtySet) {
+    end(settings);
+    note_scope(settings, &QuarantineRecords::at(&settings.state_dir), table);
+}
+
+/// Ends the duty. If that fails, the next resync quarantines needlessly, which does no harm.
+pub(super) fn end(settings: &VolumeSettings) {
+    let ended = QuarantineRecords::at(&settings.state_dir).end_duty();
+    if let Err(error) = ended.and(forget_replicated_files(&settings.state_dir)) {
+        tracing::warn!(%error, "the records of a finished quarantine cannot be removed");
+    }
+}
+
+/// A failure must not prevent a takeover; the next resync then quarantines needlessly.
+fn note_scope(settings: &VolumeSettings, records: &QuarantineRecords, table: &mut DirtySet) {
+    let now = scopes(settings);
+    let is_noted = records.read::<Vec<DirectoryScope>>(SCOPE).ok().flatten().as_ref() == Some(&now);
+    let noted = if is_noted { Ok(()) } else { records.write(SCOPE, &now) };
+    if let Err(error) = noted.and_then(|()| table.forget_rescoping().map_err(io::Error::other)) {
+        tracing::warn!(%error, "the list of replicated directories cannot be saved");
+    }
+}
+
+/// Returns the unacknowledged quarantine folders when the module starts. `is_held`: a mount of an
+/// earlier daemon waits to be served, so the directories cannot be read now.
+pub(in crate::storage::volume) fn at_module_start(
+    settings: &VolumeSettings,
+    is_held: bool,
+) -> Vec<KeptAside> {
+    let records = QuarantineRecords::at(&settings.state_dir);
+    // Either copy may have changed while the module was stopped, so the sizes are compared again.
+    if let Ok(Some(duty)) = records.duty()
+        && !duty.is_cleared
+        && duty.question.is_some()
+        && let Err(error) = records.save_duty(&QuarantineDuty { question: None, ..duty })
+    {
+        tracing::warn!(%error, "the question about the quarantine stays as it was");
+    }
+    if is_held { records.unacknowledged() } else { records.note_folders(kept_aside(settings)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scope(paths: &[&str], names: &[&str]) -> DirectoryScope {
+        DirectoryScope {
+            dir: "/data".into(),
+            excluded_paths: paths.iter().map(PathBuf::from).collect(),
+            excluded_names: names.iter().map(|name| (*name).to_owned()).collect(),
+        }
+    }
+
+    #[test]
+    fn only_a_change_that_replicates_more_needs_a_quarantine() {
+        let before = scope(&["cache"], &["tmp$"]);
+        assert!(before.covers(&before));
+        assert!(before.covers(&scope(&["log", "cache"], &["tmp$", "!db$"])));
+        assert!(!before.covers(&scope(&[], &["tmp$"])));
+        assert!(!before.covers(&scope(&["cache"], &[])));
+        assert!(!before.covers(&DirectoryScope { dir: "/other".into(), ..before.clone() }));
+        assert!(!scope(&[], &["!db$"]).covers(&scope(&[], &["!db$", "!log$"])));
+        assert!(!scope(&[], &["!db$"]).covers(&scope(&[], &[])));
+    }
+}

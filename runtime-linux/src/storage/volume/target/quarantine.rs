@@ -1,0 +1,243 @@
+//! Carries out a quarantine duty on the target: compares the sizes of both copies before the first
+//! change, pauses the resync while a question is open, and reports what was quarantined.
+//!
+//! ```text
+//!   measure own copy -> connect -> ask for the source's size -> send marks -> resync -> duty ends
+//!                          ^                 | concern                          | disk nearly full
+//!                          |--- consent --- paused <----------------------------|
+//! ```
+
+use std::{io, sync::Arc, time::Duration};
+
+use havre_core::{
+    effect::VolumeNews,
+    replication::{
+        quarantine::{CopySize, ReplacementConcern},
+        stream::{STREAM_PROTOCOL_SIZES, ToSource},
+    },
+    time::Instant,
+};
+use havre_replication::files::{
+    directories::ReplicatedDirectories,
+    quarantine::{FileQuarantine, RoomShortage, free_bytes},
+    resync::ResyncTarget,
+};
+use havre_runtime::volume::{
+    helper::HelperThread,
+    quarantine::{QuarantineConsent, QuarantineDuty, QuarantineQuestion, QuarantineRecords},
+};
+
+use super::{TargetDataPath, duty};
+use crate::{
+    process::waker::Waker,
+    storage::volume::{
+        quarantined::{directory_sizes, kept_aside, replicated_files},
+        settings::VolumeSettings,
+    },
+};
+
+/// Time between two looks for a consent while the resync is paused.
+const CONSENT_PERIOD: Duration = Duration::from_millis(500);
+
+pub(super) struct TargetQuarantine {
+    records: QuarantineRecords,
+    duty: Option<QuarantineDuty>,
+    /// Present until this copy is measured.
+    measurer: Option<HelperThread<Vec<CopySize>>>,
+    own_sizes: Vec<CopySize>,
+    /// The version of the stream that the source has accepted.
+    pub(super) protocol: u16,
+    awaits_sizes: bool,
+    /// Files were quarantined, possibly by an earlier attempt, and not reported yet.
+    pub(super) has_news: bool,
+    consent_due: Instant,
+}
+
+impl TargetQuarantine {
+    pub(super) fn begin(
+        settings: &VolumeSettings,
+        places: &ReplicatedDirectories,
+        waker: &Arc<Waker>,
+    ) -> Result<Self, String> {
+        let records = QuarantineRecords::at(&settings.state_dir);
+        let duty = records.duty().map_err(|error| format!("quarantine: {error}"))?;
+        let measurer = duty.as_ref().filter(|duty| !duty.is_cleared).map(|_| {
+            let (helper, mut places) =
+                (HelperThread::new("havre-measure", Arc::clone(waker)), places.clone());
+            // The loop may have ended before the result is ready.
+            helper.run(move |results| drop(results.send(directory_sizes(&mut places))));
+            helper
+        });
+        Ok(Self {
+            has_news: duty.as_ref().is_some_and(|duty| duty.is_cleared),
+            records,
+            duty,
+            measurer,
+            own_sizes: Vec::new(),
+            protocol: 0,
+            awaits_sizes: false,
+            consent_due: Instant::ZERO,
+        })
+    }
+
+    /// Whether connecting to the source must wait.
+    pub(super) fn holds(&self) -> bool {
+        self.measurer.is_some() || self.question().is_some()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.question().map(|_| self.consent_due)
+    }
+
+    fn question(&self) -> Option<&QuarantineQuestion> {
+        self.duty.as_ref()?.question.as_ref()
+    }
+
+    fn question_text(&self) -> Option<String> {
+        self.question().map(|question| question.text(&self.records.module()))
+    }
+
+    /// Why no step of a resync may be carried out now.
+    pub(super) fn refusal(&self) -> Option<String> {
+        let is_early = self.duty.as_ref().is_some_and(|duty| !duty.is_cleared);
+        let early = || is_early.then(|| "the primary began the resync out of turn".to_owned());
+        self.question_text().or_else(early)
+    }
+
+    fn save(&self) -> io::Result<()> {
+        self.duty.as_ref().map_or(Ok(()), |duty| self.records.save_duty(duty))
+    }
+
+    /// Applies an administrator's answer, which is valid for one question only.
+    fn take_consent(&mut self) {
+        let Some((duty, consent)) = self.duty.as_mut().zip(self.records.consent()) else { return };
+        (duty.is_cleared, duty.question) = (true, None);
+        if consent == QuarantineConsent::Discard {
+            duty.directories.clear();
+        }
+        if let Err(error) = self.save().and_then(|()| self.records.withdraw_consent()) {
+            tracing::warn!(%error, "the confirmation of the resync cannot be saved");
+        }
+    }
+}
+
+impl TargetDataPath {
+    /// Takes the result of measuring, and a consent; says whether there was either.
+    pub(super) fn turn_quarantine(&mut self, now: Instant) -> bool {
+        let quarantine = &mut self.quarantine;
+        if let Some(sizes) = quarantine.measurer.as_ref().and_then(HelperThread::result) {
+            (quarantine.own_sizes, quarantine.measurer) = (sizes, None);
+            return true;
+        }
+        if quarantine.deadline().is_none_or(|due| due > now) {
+            return false;
+        }
+        quarantine.consent_due = now + CONSENT_PERIOD;
+        quarantine.take_consent();
+        // Repeated, because the control loop forgets a problem when it sees progress.
+        let text = quarantine.question_text();
+        self.state.reports.events.extend(text.map(|reason| VolumeNews::Trouble { reason }));
+        quarantine.question().is_none()
+    }
+
+    /// Begins a new stream. The source changes nothing here before it has this copy's marks.
+    pub(super) fn compare_copies(&mut self) {
+        let quarantine = &mut self.quarantine;
+        let is_due = quarantine.duty.as_ref().is_some_and(|duty| !duty.is_cleared);
+        quarantine.awaits_sizes = is_due;
+        let has_files = quarantine.own_sizes.iter().any(|size| !size.is_empty());
+        if !is_due {
+            self.begin_resync();
+        } else if has_files && quarantine.protocol >= STREAM_PROTOCOL_SIZES {
+            self.peer.send(&ToSource::SizesWanted);
+        } else {
+            self.compare_sizes(&[]);
+        }
+    }
+
+    /// Starts the resync, or pauses it with a question. `incoming` has the size of each of the
+    /// source's directories, or is empty if they are not known.
+    pub(super) fn compare_sizes(&mut self, incoming: &[CopySize]) {
+        let quarantine = &mut self.quarantine;
+        let is_awaited = std::mem::take(&mut quarantine.awaits_sizes);
+        let Some(duty) = quarantine.duty.as_mut().filter(|_| is_awaited) else { return };
+        let directories = self.settings.rfs.directories.iter().zip(&quarantine.own_sizes);
+        let mut empty = Vec::new();
+        for ((config, own), root) in directories.zip(0..=u8::MAX) {
+            let Some(sides) = duty.directories.get_mut(&config.dir) else { continue };
+            sides.replaced = *own;
+            sides.incoming = incoming.get(usize::from(root)).copied();
+            sides.free_bytes = free_bytes(self.files.applier.places(), root);
+            empty.extend(own.is_empty().then_some(&config.dir));
+            if let (None, Some(concern)) = (&duty.question, sides.concern()) {
+                let place = config.dir.display().to_string();
+                duty.question = Some(QuarantineQuestion { place, concern, sides: *sides });
+            }
+        }
+        // A consent may have been given in advance.
+        if duty.question.is_none() || quarantine.records.consent().is_some() {
+            duty.is_cleared = true;
+            duty.directories.retain(|dir, _| !empty.contains(&dir));
+            quarantine.take_consent();
+        }
+        if let Err(error) = quarantine.save() {
+            // The record on the disk still demands the quarantine, so nothing is at risk.
+            tracing::warn!(%error, "the state of the quarantine cannot be saved");
+        }
+        match quarantine.question_text() {
+            None => self.begin_resync(),
+            Some(reason) => {
+                // The source reports this too, and hangs up.
+                self.peer.send(&ToSource::Failed { reason: reason.clone() });
+                self.state.reports.events.push(VolumeNews::Trouble { reason });
+            }
+        }
+    }
+
+    fn begin_resync(&mut self) {
+        self.quarantine.has_news |= self.files.resync.kept() > 0;
+        let aside = self.quarantine.duty.as_ref().and_then(|duty| {
+            let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
+            let due = all.filter(|(config, _)| duty.directories.contains_key(&config.dir));
+            let roots = std::collections::BTreeSet::from_iter(due.map(|(_, root)| root));
+            let replicated = || replicated_files(&self.settings.state_dir);
+            (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
+        });
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        self.files.resync = ResyncTarget::new(aside, now, self.quarantine.protocol)
+            .rewriting(!self.settings.trust.holds());
+        self.search_marks();
+    }
+
+    /// If a step failed because the quarantine fills the disk, pauses the resync and says why.
+    pub(super) fn ask_for_room(&mut self, error: &io::Error) -> Option<String> {
+        let RoomShortage { root, free_bytes } = *error.get_ref()?.downcast_ref()?;
+        let dir = &self.settings.rfs.directories.get(usize::from(root))?.dir;
+        let duty = self.quarantine.duty.as_mut()?;
+        let mut sides = *duty.directories.get(dir)?;
+        sides.free_bytes = Some(free_bytes);
+        let (place, concern) = (dir.display().to_string(), ReplacementConcern::TooLittleRoom);
+        duty.question.get_or_insert(QuarantineQuestion { place, concern, sides });
+        if let Err(error) = self.quarantine.save() {
+            tracing::warn!(%error, "the question about the quarantine cannot be saved");
+        }
+        self.quarantine.question_text()
+    }
+
+    /// Reports the quarantine folders if they have changed.
+    pub(super) fn report_quarantine(&mut self) {
+        if std::mem::take(&mut self.quarantine.has_news) || self.files.resync.kept() > 0 {
+            let folders = self.quarantine.records.note_folders(kept_aside(&self.settings));
+            self.state.reports.events.push(VolumeNews::KeptAside(folders));
+        }
+    }
+
+    /// The resync is complete and durable.
+    pub(super) fn end_quarantine(&mut self) {
+        self.report_quarantine();
+        if self.quarantine.duty.take().is_some() {
+            self.files.resync = ResyncTarget::default();
+            duty::end(&self.settings);
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! A source and a target in one process, with real mounts and a real connection.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{Seek as _, SeekFrom, Write as _},
+    net::{SocketAddr, TcpListener},
+    os::unix::fs::{FileExt as _, PermissionsExt as _, symlink},
+    path::{Path, PathBuf},
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use havre_core::{
+    config::module::{BarrierAcknowledgement, ReplicatedConfig, RfsConfig, WriteMode},
+    effect::{Outcome, VolumeNews, VolumeRequest},
+    generation::{Generation, Origin},
+    ids::{ModuleId, NodeId},
+};
+use tempfile::{TempDir, tempdir};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use crate::storage::volume::{
+    ConnectionSecurity, SyncTrust, VolumeHandle, VolumeSettings, start,
+    testkit::{PATIENCE, Tree, assert_equal, until},
+};
+
+pub fn generation(number: u32) -> Generation {
+    Generation { number, creator: NodeId(0), nonce: u64::from(number), origin: Origin::Solo }
+}
+
+pub fn free_address() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    listener.local_addr().expect("its address")
+}
+
+/// One node: its directory, its state, and its data path unless it is crashed.
+pub struct Node {
+    pub dir: PathBuf,
+    pub state: TempDir,
+    pub settings: VolumeSettings,
+    pub running: Option<(VolumeHandle, UnboundedReceiver<VolumeNews>)>,
+    pub _keep: Option<TempDir>,
+}
+
+impl Node {
+    pub fn new(
+        dir: PathBuf,
+        contract: BarrierAcknowledgement,
+        write: WriteMode,
+        listen: SocketAddr,
+    ) -> Self {
+        let state = tempdir().expect("tempdir");
+        let rfs = RfsConfig {
+            contract,
+            write,
+            acl: true,
+            disk: Default::default(),
+            verify_period: None,
+            port: None,
+            lock_timeout: Duration::from_secs(10),
+            send_timeout: Duration::from_secs(5),
+            resync_bytes_per_second_max: None,
+            directories: vec![ReplicatedConfig {
+                dir: dir.clone(),
+                excluded_paths: vec![PathBuf::from("scratch")],
+                excluded_names: vec![r"\.tmp$".into()],
+                ..ReplicatedConfig::default()
+            }],
+        };
+        let settings = VolumeSettings {
+            module: ModuleId(1),
+            signature: 7,
+            rfs,
+            state_dir: state.path().to_owned(),
+            listen,
+            peer: listen,
+            security: ConnectionSecurity::Plain,
+            holder: None,
+            trust: SyncTrust::noted_in(state.path().join("unsynced")),
+            seed: 1,
+        };
+        Self { dir, state, settings, running: None, _keep: None }
+    }
+
+    pub fn boot(&mut self) {
+        assert!(self.state.path().exists());
+        self.running = Some(start(self.settings.clone()).expect("a data path"));
+        self.ask_ok(VolumeRequest::Prepare);
+    }
+
+    /// The daemon ends without a word; marks stay as they are on disk.
+    pub fn crash(&mut self) {
+        self.running = None;
+    }
+
+    #[track_caller]
+    pub fn ask(&mut self, request: VolumeRequest) -> Outcome {
+        let (handle, _) = self.running.as_ref().expect("the node runs");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+        runtime
+            .block_on(async { tokio::time::timeout(PATIENCE, handle.request(request)).await })
+            .expect("orders end")
+    }
+
+    #[track_caller]
+    pub fn ask_ok(&mut self, request: VolumeRequest) {
+        let text = format!("{request:?}");
+        assert_eq!(self.ask(request), Outcome::Done, "{text}");
+    }
+
+    /// Waits for news of one kind; others are dropped.
+    #[track_caller]
+    pub fn wait<T>(&mut self, mut wanted: impl FnMut(&VolumeNews) -> Option<T>) -> T {
+        let (_, news) = self.running.as_mut().expect("the node runs");
+        let end = Instant::now() + PATIENCE;
+        let mut seen = Vec::new();
+        while Instant::now() < end {
+            match news.try_recv() {
+                Ok(one) => match wanted(&one) {
+                    Some(found) => return found,
+                    None => seen.push(one),
+                },
+                Err(_) => std::thread::sleep(Duration::from_millis(1)),
+            }
+        }
+        panic!("what was waited for did not come; {seen:?} did");
+    }
+
+    #[track_caller]
+    pub fn wait_caught_up(&mut self) -> u64 {
+        self.wait(|news| match news {
+            VolumeNews::CaughtUp { bytes_copied, .. } => Some(*bytes_copied),
+            _ => None,
+        })
+    }
+
+    #[track_caller]
+    pub fn wait_lost(&mut self) -> String {
+        self.wait(|news| match news {
+            VolumeNews::PeerLost { reason } => Some(reason.clone()),
+            _ => None,
+        })
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
+}
+
+pub struct Pair {
+    pub source: Node,
+    pub target: Node,
+    pub generation: u32,
+}
+
+impl Pair {
+    pub fn new(contract: BarrierAcknowledgement, write: WriteMode) -> Self {
+        let listen = free_address();
+        let node = || {
+            let dir = tempdir().expect("tempdir");
+            let mut node = Node::new(dir.path().to_owned(), contract, write, listen);
+            node._keep = Some(dir);
+            node
+        };
+        Self { source: node(), target: node(), generation: 1 }
+    }
+
+    /// Both run, in sync.
+    pub fn running(contract: BarrierAcknowledgement, write: WriteMode) -> Self {
+        let mut pair = Self::new(contract, write);
+        pair.source.boot();
+        pair.serve();
+        pair.admit(false);
+        pair.follow();
+        pair.in_sync();
+        pair
+    }
+
+    #[track_caller]
+    pub fn serve(&mut self) {
+        let generation = generation(self.generation);
+        self.source.ask_ok(VolumeRequest::Serve { generation, held: false });
+    }
+
+    #[track_caller]
+    pub fn admit(&mut self, full: bool) {
+        self.source.ask_ok(VolumeRequest::Admit { peer: NodeId(1), full });
+    }
+
+    #[track_caller]
+    pub fn follow(&mut self) {
+        if self.target.running.is_none() {
+            self.target.boot();
+        }
+        let generation = generation(self.generation);
+        self.target.ask_ok(VolumeRequest::Follow {
+            full: false,
+            source: NodeId(0),
+            generation,
+            keep_aside: None,
+        });
+    }
+
+    #[track_caller]
+    pub fn solo(&mut self) {
+        self.generation += 1;
+        let generation = generation(self.generation);
+        self.source.ask_ok(VolumeRequest::Solo { generation });
+    }
+
+    /// Waits until the copies are equal; says how many bytes were copied for that.
+    #[track_caller]
+    pub fn in_sync(&mut self) -> u64 {
+        let copied = self.source.wait_caught_up();
+        self.target.wait_caught_up();
+        copied
+    }
+
+    /// The former target is to be the source.
+    pub fn swap_roles(&mut self) {
+        std::mem::swap(&mut self.source, &mut self.target);
+    }
+
+    /// Ends both cleanly and compares the directories.
+    #[track_caller]
+    pub fn assert_equal_at_the_end(mut self) {
+        self.source.ask_ok(VolumeRequest::Close { clean: true });
+        self.target.ask_ok(VolumeRequest::Close { clean: false });
+        assert_equal(&Tree::read(&self.source.dir), &Tree::read(&self.target.dir));
+    }
+}
+
+pub fn pattern(len: usize, seed: u8) -> Vec<u8> {
+    (0..len).map(|n| (n / 4096) as u8 ^ (n as u8).wrapping_mul(31) ^ seed).collect()
+}
+
+/// What an application returns at its end; one that waits for a mount may hang.
+#[track_caller]
+pub fn ended<T>(application: JoinHandle<T>) -> T {
+    until("the end of an application", || application.is_finished());
+    application.join().expect("no operation failed")
+}
+
+#[track_caller]
+pub fn write_synced(path: &Path, bytes: &[u8]) {
+    let (path, bytes) = (path.to_owned(), bytes.to_owned());
+    ended(std::thread::spawn(move || {
+        let mut file = File::create(path).expect("create");
+        file.write_all(&bytes).expect("write");
+        file.sync_all().expect("fsync");
+    }));
+}

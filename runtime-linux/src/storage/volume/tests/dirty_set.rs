@@ -1,0 +1,112 @@
+//! Marks come back after a restart until they are cleared.
+
+use havre_core::replication::{
+    intent::MarkId,
+    item::{MarkedItem, ResyncStep},
+    record::Location,
+};
+use tempfile::tempdir;
+
+use crate::storage::volume::marklog::open_dirty_set;
+
+fn region(file: &str, index: u32) -> MarkedItem {
+    MarkedItem::Region { file: Location::new(0, file.as_bytes()), index }
+}
+
+#[test]
+fn marks_and_hints_come_back_until_they_are_cleared() {
+    let dir = tempdir().expect("tempdir");
+    let mut table = open_dirty_set(dir.path(), "marks").expect("open");
+    let one = table.id(region("a", 0));
+    let two = table.id(region("a", 1));
+    let hint = ResyncStep::Renamed { from: Location::new(0, *b"a"), to: Location::new(0, *b"b") };
+    table.hint(hint.clone());
+    table.persist(&[one, two]).expect("durable");
+    let mut table = open_dirty_set(dir.path(), "marks").expect("open");
+    assert_eq!(table.marks().len(), 2);
+    assert!(table.is_marked(&region("a", 1)));
+    assert_eq!(table.hints(), [hint]);
+    let marks = table.marks();
+    table.clear(&marks);
+    let table = open_dirty_set(dir.path(), "marks").expect("open");
+    assert_eq!(table.marks(), []);
+    assert_eq!(table.hints(), []);
+}
+
+#[test]
+fn hints_are_void_when_any_mark_is_cleared() {
+    let dir = tempdir().expect("tempdir");
+    let mut table = open_dirty_set(dir.path(), "marks").expect("open");
+    let (one, two) = (table.id(region("a", 0)), table.id(region("a", 1)));
+    let hint = |to: &str| ResyncStep::Renamed {
+        from: Location::new(0, *b"a"),
+        to: Location::new(0, to.as_bytes()),
+    };
+    table.hint(hint("b"));
+    table.persist(&[one, two]).expect("durable");
+    table.clear(&[one]);
+    assert_eq!(table.hints(), []);
+    table.hint(hint("c"));
+    table.persist(&[two]).expect("durable");
+    let table = open_dirty_set(dir.path(), "marks").expect("open");
+    assert_eq!(table.hints(), [hint("c")], "after a crash too");
+}
+
+#[test]
+fn too_many_marks_become_one_for_everything_until_they_are_cleared() {
+    let dir = tempdir().expect("tempdir");
+    let mut table = open_dirty_set(dir.path(), "marks").expect("open");
+    table.set_scope([1; 16]).expect("durable");
+    let long = "d".repeat(200);
+    for batch in 0..40u32 {
+        let marks: Vec<MarkId> =
+            (0..1000).map(|n| table.id(region(&format!("{long}/{n}"), batch))).collect();
+        table.persist(&marks).expect("durable");
+    }
+    let reopen = || {
+        let mut table = open_dirty_set(dir.path(), "marks").expect("open");
+        table.set_scope([1; 16]).expect("durable");
+        table.marks()
+    };
+    assert!(reopen().contains(&MarkId::EVERYTHING));
+    let marks = table.marks();
+    assert_eq!(marks.len(), 40_000, "single marks can still be cleared");
+    table.clear(&marks);
+    assert_eq!(reopen(), []);
+}
+
+#[test]
+fn everything_is_marked_when_something_else_is_replicated() {
+    let dir = tempdir().expect("tempdir");
+    let open = || open_dirty_set(dir.path(), "marks").expect("open");
+    let mut table = open();
+    let mark = table.id(region("a", 0));
+    table.persist(&[mark]).expect("durable");
+    table.set_scope([1; 16]).expect("durable");
+    assert_eq!(table.marks(), [mark], "a log that does not know its directories is believed");
+    let mut table = open();
+    table.set_scope([1; 16]).expect("durable");
+    assert_eq!(table.marks().len(), 1);
+    table.set_scope([2; 16]).expect("durable");
+    let mut table = open();
+    table.set_scope([2; 16]).expect("durable");
+    assert_eq!(table.marks(), [MarkId::EVERYTHING]);
+}
+
+#[test]
+fn what_was_known_at_the_end_comes_back_until_it_is_forgotten_or_something_else_is_replicated() {
+    let dir = tempdir().expect("tempdir");
+    let open = || open_dirty_set(dir.path(), "marks").expect("open");
+    let known = vec![7; 28];
+    let mut table = open();
+    table.set_scope([1; 16]).expect("durable");
+    table.set_known(Some(known.clone())).expect("durable");
+    assert!(ResyncStep::decode(&[&[0xfe], &known[..]].concat()).is_err(), "no hint");
+    let mut table = open();
+    assert_eq!((table.known(), table.marks()), (Some(&known[..]), vec![]));
+    table.set_scope([2; 16]).expect("durable");
+    assert_eq!(open().known(), None);
+    table.set_known(Some(known)).expect("durable");
+    table.set_known(None).expect("durable");
+    assert_eq!(open().known(), None);
+}

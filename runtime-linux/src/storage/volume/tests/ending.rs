@@ -1,0 +1,161 @@
+//! A planned end takes everything that was written, synced or not, from files that are still open,
+//! and whoever writes on is told. `syncfs` takes the same.
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    os::unix::fs::FileExt as _,
+    path::Path,
+};
+
+use havre_core::{
+    config::module::{BarrierAcknowledgement, WriteMode},
+    effect::VolumeRequest,
+};
+use havre_harness::need;
+use havre_runtime::volume::syncfs_is_barrier;
+use rustix::mm::{MapFlags, ProtFlags};
+
+use super::{Pair, ended, pattern};
+use crate::storage::volume::testkit::{Tree, assert_equal, until};
+
+const PAGE: usize = 4096;
+/// More than the kernel sends at once.
+const PAGES: usize = 400;
+
+/// Writes every other page, so that each is a request.
+fn write_pages(path: &Path) -> File {
+    let file = File::options().create_new(true).read(true).write(true).open(path).expect("create");
+    for page in 0..PAGES {
+        let bytes = pattern(PAGE, page as u8);
+        file.write_all_at(&bytes, (2 * page * PAGE) as u64).expect("write");
+    }
+    file
+}
+
+/// Pages of a file that are mapped into memory. They change without a request, and the kernel hands
+/// them over at the latest when they are taken out of memory.
+struct Mapped {
+    start: *mut u8,
+    _file: File,
+}
+
+impl Mapped {
+    const LEN: usize = PAGES * PAGE;
+
+    fn new(path: &Path) -> Self {
+        let file = File::options().create_new(true).read(true).write(true).open(path);
+        let file = file.expect("create");
+        file.set_len(Self::LEN as u64).expect("set_len");
+        let (rights, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
+        // SAFETY: the mapping is new, and as long as the file.
+        let start =
+            unsafe { rustix::mm::mmap(std::ptr::null_mut(), Self::LEN, rights, flags, &file, 0) };
+        let start = start.expect("mmap").cast::<u8>();
+        for page in 0..PAGES {
+            // SAFETY: this is within the mapping, which nobody else uses.
+            unsafe { start.add(page * PAGE).write(page as u8 | 1) };
+        }
+        Self { start, _file: file }
+    }
+}
+
+impl Drop for Mapped {
+    fn drop(&mut self) {
+        // SAFETY: nobody uses it any more.
+        let _ = unsafe { rustix::mm::munmap(self.start.cast(), Self::LEN) };
+    }
+}
+
+#[test]
+fn a_stop_takes_what_was_written_to_files_that_are_still_open() {
+    need::root();
+    for mode in [WriteMode::Back, WriteMode::Through] {
+        let mut pair = Pair::running(BarrierAcknowledgement::Received, mode);
+        let written = write_pages(&pair.source.path("written"));
+        // Taken out of memory after the end: that would wait for this process while it serves.
+        let mapped = Mapped::new(&pair.source.path("mapped"));
+        pair.source.ask_ok(VolumeRequest::Close { clean: true });
+        pair.target.ask_ok(VolumeRequest::Close { clean: false });
+        let (content, map) = (pair.source.path("written"), pair.source.path("mapped"));
+        let (content, map) = (fs::read(content).expect("there"), fs::read(map).expect("there"));
+        let is_there = |page: &usize| {
+            content.get(2 * page * PAGE..(2 * page + 1) * PAGE) == Some(&pattern(PAGE, *page as u8))
+        };
+        assert_eq!((0..PAGES).filter(is_there).count(), PAGES, "written pages, {mode:?}");
+        let is_there = |page: &usize| map.get(page * PAGE) == Some(&(*page as u8 | 1));
+        assert_eq!((0..PAGES).filter(is_there).count(), PAGES, "mapped pages, {mode:?}");
+        assert_equal(&Tree::read(&pair.source.dir), &Tree::read(&pair.target.dir));
+        written.write_at(b"late", 0).expect_err("nobody takes it");
+        drop(mapped);
+    }
+}
+
+#[test]
+fn syncfs_takes_what_was_written_to_files_that_are_still_open() {
+    need::root();
+    need::that(syncfs_is_barrier(), "Linux 6.18 or newer, with loop devices");
+    for mode in [WriteMode::Back, WriteMode::Through] {
+        let pair = Pair::running(BarrierAcknowledgement::Durable, mode);
+        let mut written = write_pages(&pair.source.path("written"));
+        // More than the kernel sends by itself before its request.
+        written.write_all(&pattern(48 << 20, 3)).expect("write");
+        let mapped = Mapped::new(&pair.source.path("mapped"));
+        let times =
+            |file: &File| file.metadata().map(|it| (it.accessed().ok(), it.modified().ok()));
+        let before = times(&written).expect("stat");
+        rustix::fs::syncfs(&written).expect("syncfs");
+        assert_eq!(times(&written).expect("stat"), before);
+        for name in ["written", "mapped"] {
+            let copy = fs::read(pair.target.path(name)).expect("there");
+            assert!(copy == fs::read(pair.source.path(name)).expect("there"), "{name}, {mode:?}");
+        }
+        drop((mapped, written));
+        pair.assert_equal_at_the_end();
+    }
+}
+
+#[test]
+fn what_a_process_writes_during_a_stop_is_kept_or_refused() {
+    const RECORD: usize = 512;
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    let path = pair.source.path("log");
+    let mut log = File::create(&path).expect("create");
+    let writer = std::thread::spawn(move || {
+        let mut count = 0;
+        while log.write_all(&[count as u8; RECORD]).is_ok() {
+            count += 1;
+        }
+        count
+    });
+    until("the first records", || fs::metadata(&path).is_ok_and(|log| log.len() > 0));
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    let count: usize = ended(writer);
+    let log = fs::read(&path).expect("there");
+    assert!(log.len() >= count * RECORD, "{} bytes of {count} records", log.len());
+    let differs = log.chunks(RECORD).take(count).enumerate().find(|(number, record)| {
+        let expected = [*number as u8; RECORD];
+        **record != expected
+    });
+    assert_eq!(differs.map(|(number, _)| number), None, "of {count} records");
+}
+
+#[test]
+fn a_source_whose_target_left_keeps_more_at_its_end_than_may_wait_for_that() {
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    pair.target.crash();
+    pair.source.wait_lost();
+    let path = pair.source.path("big");
+    let content = pattern(32 << 20, 5);
+    let written = content.clone();
+    // The kernel may stop the writer until the mount has taken something.
+    let writer = std::thread::spawn(move || fs::write(path, written));
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    pair.source.ask(VolumeRequest::Close { clean: true });
+    let result = ended(writer);
+    assert_eq!(crate::fuse::mounted_at(&pair.source.dir).expect("the list"), None);
+    let kept = fs::read(pair.source.path("big")).expect("there");
+    assert!(result.is_err() || kept == content, "{} bytes are kept", kept.len());
+}

@@ -1,0 +1,294 @@
+//! The thread of one module's data path: role, loop, and the way in for the control loop.
+//!
+//! The loop takes what is ready from every descriptor, spins for a moment when it was busy, then
+//! sleeps in `poll`.
+
+use std::{
+    fs::File,
+    io,
+    os::fd::AsFd as _,
+    sync::{
+        Arc,
+        mpsc::{Receiver, Sender, TryRecvError, channel},
+    },
+    time::Duration,
+};
+
+use havre_core::{
+    effect::{Outcome, StorageProbe, VolumeNews, VolumeRequest},
+    ids::ModuleId,
+    status::StorageTarget,
+    time::Instant,
+};
+use havre_replication::{
+    driver::{DataPathDriver, DataPathRole, DataPathRoles},
+    files::dirty_set::DirtySet,
+};
+use havre_runtime::{
+    node::server::on_a_thread, system::storage::DiskProbe, volume::idle::IdlePolling,
+};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{
+    label::CopyLabels, mounting, probe::ProbedDirectories, settings::VolumeSettings,
+    source::SourceDataPath, target::TargetDataPath,
+};
+use crate::{daemon::clock, process::waker::Waker};
+
+mod roles;
+
+/// Longest sleep, so that a lost wake-up is a delay and no standstill.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
+/// Longest sleep with something due: `poll` does not count the time for which the machine sleeps.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+enum VolumeControl {
+    Request(VolumeRequest, oneshot::Sender<Outcome>),
+    End,
+    /// The daemon dies: nothing is unmounted, nobody is answered.
+    #[cfg(test)]
+    Die,
+}
+
+/// The way to a module's data path. When it is dropped, the data path ends.
+#[derive(Debug)]
+pub struct VolumeHandle {
+    module: ModuleId,
+    directories: Arc<ProbedDirectories>,
+    mounts_outlived: bool,
+    control: Sender<VolumeControl>,
+    waker: Arc<Waker>,
+    thread: Option<std::thread::JoinHandle<()>>,
+}
+
+impl VolumeHandle {
+    /// Whether a holder had kept every mount of an earlier daemon when this data path started:
+    /// applications wait there, and the next source takes the mounts over.
+    pub const fn mounts_outlived(&self) -> bool {
+        self.mounts_outlived
+    }
+
+    /// Carries out one order. Orders are carried out in the sequence of the calls, except that
+    /// [`VolumeRequest::Fence`] and [`VolumeRequest::Probe`] overtake the others.
+    pub async fn request(&self, request: VolumeRequest) -> Outcome {
+        if let VolumeRequest::Probe(StorageProbe { target: StorageTarget::DataDisk, max_age }) =
+            request
+        {
+            let (directories, module) = (Arc::clone(&self.directories), self.module);
+            return on_a_thread(move || directories.probe(DiskProbe { module, max_age })).await;
+        }
+        let (sender, receiver) = oneshot::channel();
+        let ended = || Outcome::Failed("the data path has ended: restart the module".into());
+        if self.control.send(VolumeControl::Request(request, sender)).is_err() {
+            return ended();
+        }
+        self.waker.wake();
+        receiver.await.unwrap_or_else(|_| ended())
+    }
+}
+
+#[cfg(test)]
+impl VolumeHandle {
+    /// Ends as a killed daemon does.
+    pub(super) fn die(mut self) {
+        self.control.send(VolumeControl::Die).expect("the thread runs");
+        self.waker.wake();
+        let thread = self.thread.take().expect("the thread has been started");
+        thread.join().expect("the thread ends");
+    }
+}
+
+impl Drop for VolumeHandle {
+    fn drop(&mut self) {
+        // The thread may have ended already.
+        let _ = self.control.send(VolumeControl::End);
+        self.waker.wake();
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Starts the data path of a module: idle. News come through the second value.
+///
+/// Fails if the thread or its descriptors cannot be made; directories are looked at only by
+/// [`VolumeRequest::Prepare`].
+pub fn start(
+    settings: VolumeSettings,
+) -> io::Result<(VolumeHandle, mpsc::UnboundedReceiver<VolumeNews>)> {
+    let mounts_outlived = mounting::all_are_held(&settings);
+    let waker = Arc::new(Waker::new()?);
+    let (control, orders) = channel();
+    let (news, receiver) = mpsc::unbounded_channel();
+    let name = format!("havre-{}", settings.module);
+    let (module, directories) = (settings.module, Arc::new(ProbedDirectories::of(&settings)));
+    if mounts_outlived {
+        directories.held(&settings);
+    }
+    let (own, probed) = (Arc::clone(&waker), Arc::clone(&directories));
+    let thread = std::thread::Builder::new().name(name).spawn(move || {
+        let (roles, labels) = (DataPathRoles::default(), CopyLabels::of(&settings, &own));
+        let (table, mounts) = (None, File::open("/proc/self/mountinfo").ok());
+        VolumeThread { settings, waker: own, orders, news, roles, table, labels, probed, mounts }
+            .run();
+    })?;
+    let thread = Some(thread);
+    Ok((VolumeHandle { module, directories, mounts_outlived, control, waker, thread }, receiver))
+}
+
+/// What the loop does after it has looked at its orders.
+enum LoopDecision {
+    GoOn,
+    /// The daemon goes away: requests under way fail, marks stay, directories are freed.
+    End,
+    #[cfg(test)]
+    Die,
+}
+
+struct VolumeThread {
+    settings: VolumeSettings,
+    waker: Arc<Waker>,
+    orders: Receiver<VolumeControl>,
+    news: mpsc::UnboundedSender<VolumeNews>,
+    roles: DataPathRoles<SourceDataPath, TargetDataPath, oneshot::Sender<Outcome>>,
+    /// The dirty regions while there is no role, once they have been read.
+    table: Option<DirtySet>,
+    labels: CopyLabels,
+    /// The kernel's list of mounts, which tells when it changes.
+    mounts: Option<File>,
+    probed: Arc<ProbedDirectories>,
+}
+
+impl DataPathDriver for VolumeThread {
+    type Source = SourceDataPath;
+    type Target = TargetDataPath;
+    type Asker = oneshot::Sender<Outcome>;
+
+    fn roles(&mut self) -> &mut DataPathRoles<SourceDataPath, TargetDataPath, Self::Asker> {
+        &mut self.roles
+    }
+
+    fn change_role(&mut self, request: &VolumeRequest) -> Option<Outcome> {
+        let changed = match *request {
+            VolumeRequest::Prepare => return Some(self.prepared()),
+            VolumeRequest::Serve { generation, held } => self.become_source(generation, held),
+            VolumeRequest::Follow { generation, keep_aside, full, .. } => {
+                self.become_target(generation, keep_aside, full)
+            }
+            _ if matches!(self.roles.role, DataPathRole::Idle) => {
+                self.end_left_mounts();
+                self.probed.release();
+                Ok(())
+            }
+            _ => {
+                self.leave();
+                Ok(())
+            }
+        };
+        Some(changed.map_or_else(Outcome::Failed, |()| Outcome::Done))
+    }
+
+    fn answer(&mut self, asker: Self::Asker, outcome: Outcome) {
+        // Whoever asked may have gone away.
+        let _ = asker.send(outcome);
+    }
+
+    fn report(&mut self, event: VolumeNews) {
+        // Nobody listens only while the daemon ends.
+        let _ = self.news.send(event);
+    }
+}
+
+impl VolumeThread {
+    fn run(mut self) {
+        let mut idle = IdlePolling::default();
+        loop {
+            match self.take_orders() {
+                LoopDecision::GoOn => {}
+                LoopDecision::End => return self.leave(),
+                #[cfg(test)]
+                LoopDecision::Die => return,
+            }
+            let mut active = match &mut self.roles.role {
+                DataPathRole::Idle => false,
+                DataPathRole::Source(source) => source.turn(),
+                DataPathRole::Target(target) => target.turn(),
+            };
+            active |= self.advance();
+            let now = clock::now();
+            if active {
+                self.labels.touched();
+            }
+            self.labels.turn();
+            if active {
+                idle.active(now);
+            } else if idle.rests(now) {
+                if let DataPathRole::Source(source) = &mut self.roles.role
+                    && source.rest()
+                {
+                    continue;
+                }
+                let mounts_changed = self.sleep();
+                if let DataPathRole::Source(source) = &mut self.roles.role {
+                    source.woken();
+                }
+                match &mut self.roles.role {
+                    DataPathRole::Source(source) if mounts_changed => source.look_at_mounts(),
+                    DataPathRole::Target(target) if mounts_changed => target.look_at_mounts(),
+                    _ => {}
+                }
+            } else {
+                // Spinning must not keep other threads from the processor.
+                std::thread::yield_now();
+            }
+        }
+    }
+
+    fn take_orders(&mut self) -> LoopDecision {
+        loop {
+            match self.orders.try_recv() {
+                Ok(VolumeControl::Request(request, asker)) => self.command(request, asker),
+                Ok(VolumeControl::End) | Err(TryRecvError::Disconnected) => {
+                    return LoopDecision::End;
+                }
+                #[cfg(test)]
+                Ok(VolumeControl::Die) => return LoopDecision::Die,
+                Err(TryRecvError::Empty) => return LoopDecision::GoOn,
+            }
+        }
+    }
+
+    /// Sleeps until something is to do; says whether the kernel's list of mounts has changed.
+    fn sleep(&self) -> bool {
+        let (reading, peers, deadline) = match &self.roles.role {
+            DataPathRole::Source(source) => {
+                (source.descriptors(), source.peer_poll(), source.deadline())
+            }
+            DataPathRole::Target(target) => {
+                (target.descriptors(), target.peer_poll(), target.deadline())
+            }
+            _ => (Vec::new(), Vec::new(), Instant::FAR_FUTURE),
+        };
+        let mut fds = vec![PollFd::from_borrowed_fd(self.waker.as_fd(), PollFlags::IN)];
+        fds.extend(reading.into_iter().map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)));
+        fds.extend(peers);
+        let mounts =
+            self.mounts.as_ref().filter(|_| !matches!(self.roles.role, DataPathRole::Idle));
+        let others = fds.len();
+        fds.extend(mounts.map(|fd| PollFd::new(fd, PollFlags::PRI)));
+        let span = match deadline {
+            Instant::FAR_FUTURE => SLEEP_MAX,
+            due => due.since(clock::now()).min(LOOK_PERIOD),
+        };
+        let span = self.labels.due_in().map_or(span, |due| due.min(span));
+        let limit = Timespec {
+            tv_sec: i64::try_from(span.as_secs()).unwrap_or(1),
+            tv_nsec: span.subsec_nanos().into(),
+        };
+        // Interrupted or not: the loop looks at everything.
+        let _ = poll(&mut fds, Some(&limit));
+        self.waker.reset();
+        fds.get(others).is_some_and(|mounts| !mounts.revents().is_empty())
+    }
+}

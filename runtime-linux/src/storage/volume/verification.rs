@@ -1,0 +1,46 @@
+//! Connects the verification of copies to replicated directories.
+
+use std::{path::PathBuf, sync::Arc};
+
+use havre_core::effect::VolumeNews;
+use havre_replication::{
+    files::{directories::ReplicatedDirectories, dirty_set::DirtySet},
+    verify::{reader::DirectoryReader, repair},
+};
+use havre_runtime::volume::verification::{OrderedRepair, VerificationSetup};
+
+use super::settings::VolumeSettings;
+use crate::process::waker::Waker;
+
+fn roots(settings: &VolumeSettings) -> Vec<PathBuf> {
+    settings.rfs.directories.iter().map(|config| config.dir.clone()).collect()
+}
+
+pub(super) fn setup(
+    settings: &VolumeSettings,
+    places: &ReplicatedDirectories,
+    waker: &Arc<Waker>,
+) -> VerificationSetup {
+    VerificationSetup {
+        folder: settings.state_dir.clone(),
+        roots: roots(settings),
+        period: settings.rfs.verify_period,
+        reader: Arc::new(DirectoryReader::new(places.clone())),
+        waker: Arc::clone(waker).into(),
+    }
+}
+
+/// Quarantines and marks what an administrator wants repaired. Returns `None` if nothing is, and
+/// otherwise a warning for each file that stays as it is.
+pub(super) fn prepare_repair(
+    settings: &VolumeSettings,
+    places: &mut ReplicatedDirectories,
+    table: &mut DirtySet,
+) -> Option<Vec<VolumeNews>> {
+    let OrderedRepair { differences, folder } = OrderedRepair::take(&settings.state_dir)?;
+    let warning = |(difference, why)| OrderedRepair::failure(&roots(settings), difference, why);
+    Some(match repair::prepare_repair(places, table, &differences, &folder) {
+        Ok(failed) => failed.into_iter().map(warning).collect(),
+        Err(error) => vec![VolumeNews::Warning(format!("nothing is repaired: {error}"))],
+    })
+}

@@ -1,0 +1,150 @@
+//! Changes through a hard link that lies outside the replicated directories (`cp -al`).
+//!
+//! No such link can be made through a mount or a cover, so a walk is needed only at the start and
+//! after another process has made names.
+
+use std::{
+    collections::{HashMap, HashSet},
+    io,
+};
+
+use havre_core::replication::record::Location;
+use havre_replication::{
+    files::{directories::ReplicatedDirectories, exclusions::ExcludedEntries, links::walk},
+    fs::{FileIdentity, InodeStatus, OpenFor, found},
+};
+
+use super::{FanotifyGroup, parse, record};
+use crate::storage::volume::{fs::descriptor, handles::KernelHandle, users::OwnProcesses};
+
+/// Entries of the walk after which the kernel's events are taken, so that they do not pile up.
+const ENTRIES_PER_TAKE: u64 = 4_096;
+
+/// An event names its file, and before that the name by which the file was reached.
+const REPORTS: libc::c_uint = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
+
+#[derive(Debug)]
+pub(in crate::storage::volume) struct LinkWatch {
+    group: FanotifyGroup,
+    own: OwnProcesses,
+    /// The files with a name outside, each with the name inside that it had last.
+    files: HashMap<KernelHandle, Location>,
+    /// The same files as the walk met them.
+    pub(in crate::storage::volume) met: Vec<(FileIdentity, Location)>,
+    /// Files that other processes have changed, and their pids; zero if that is not known.
+    changed: HashSet<(KernelHandle, u32)>,
+}
+
+impl LinkWatch {
+    /// Walks the directories while `go_on` says so; `None` if no file has a name outside.
+    pub(in crate::storage::volume) fn begin(
+        places: &ReplicatedDirectories,
+        own: OwnProcesses,
+        go_on: impl Fn() -> bool,
+    ) -> io::Result<Option<Self>> {
+        // The watch comes first, so that no change is missed during the walk.
+        let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
+        let (files, met, changed) = Default::default();
+        let mut watch = group.map(|group| Self { group, own, files, met, changed });
+        let (mut unmet, mut entries) = (HashMap::new(), 0);
+        let mut visit = |place, status: InodeStatus| {
+            if status.is_linked() {
+                let (_, names) = unmet.entry(status.identity).or_insert((place, status.links));
+                *names -= 1;
+                if *names == 0 {
+                    unmet.remove(&status.identity);
+                }
+            }
+            entries += 1;
+            if entries % ENTRIES_PER_TAKE == 0 {
+                // The queue is unlimited, so nothing is dropped.
+                let _ = watch.as_mut().map(|watch| watch.collect(places));
+            }
+            go_on()
+        };
+        // Excluded files count too, because the application can give them replicated names.
+        let root = |top: Location| Ok((places.root(top.root)?.clone(), ExcludedEntries::default()));
+        let all =
+            ReplicatedDirectories::new(places.tops().map(root).collect::<io::Result<Vec<_>>>()?);
+        for top in all.tops() {
+            walk(&all, &top, &mut visit)?;
+        }
+        if unmet.is_empty() {
+            return Ok(None);
+        }
+        let mut watch = watch?;
+        for (identity, (place, _)) in unmet {
+            watch.met.push((identity, place.clone()));
+            watch.files.extend(handle_at(places, &place)?.map(|handle| (handle, place)));
+        }
+        Ok(Some(watch))
+    }
+
+    /// Counts the files as changed that an earlier watch did not know.
+    pub(in crate::storage::volume) fn succeed(&mut self, earlier: Option<Self>) {
+        let known = earlier.map(|earlier| earlier.files).unwrap_or_default();
+        let new = self.files.keys().filter(|file| !known.contains_key(file));
+        self.changed.extend(new.map(|file| (file.clone(), 0)));
+    }
+
+    fn collect(&mut self, places: &ReplicatedDirectories) -> io::Result<()> {
+        self.group.take(|bytes| {
+            let (Some(event), Some((file, _))) =
+                (parse(bytes), record(bytes, libc::FAN_EVENT_INFO_TYPE_FID))
+            else {
+                return;
+            };
+            let directory = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).map(|it| it.0);
+            let counts = if self.own.writes_as(event.pid) {
+                // The daemon writes through an outside link if that lies in another module.
+                self.files.contains_key(&file)
+                    && directory.is_some_and(|it| it.find(places).is_none())
+            } else {
+                // The kernel reports a change of the link count as one of attributes, by no name.
+                directory.is_some() || event.mask != libc::FAN_ATTRIB
+            };
+            self.changed.extend(counts.then_some((file, event.pid)));
+        })
+    }
+
+    /// The places that were changed since the last call, and by whom.
+    pub(in crate::storage::volume) fn take(
+        &mut self,
+        places: &ReplicatedDirectories,
+    ) -> io::Result<Vec<(Location, u32)>> {
+        self.collect(places)?;
+        let mut changes = Vec::new();
+        for (handle, pid) in std::mem::take(&mut self.changed) {
+            changes.extend(self.place_of(places, handle)?.map(|place| (place, pid)));
+        }
+        Ok(changes)
+    }
+
+    /// A replicated name of a watched file. It costs a walk if the last one is gone or excluded.
+    pub(in crate::storage::volume) fn place_of(
+        &mut self,
+        places: &ReplicatedDirectories,
+        handle: KernelHandle,
+    ) -> io::Result<Option<Location>> {
+        let Some(last) = self.files.get(&handle) else { return Ok(None) };
+        let is_it = |place: &Location| {
+            handle_at(places, place).is_ok_and(|there| there.as_ref() == Some(&handle))
+        };
+        if is_it(last) && !places.excludes(last) {
+            return Ok(Some(last.clone()));
+        }
+        let (top, mut now) = (Location::new(last.root, *b""), None);
+        walk(places, &top, &mut |place, _| {
+            now = Some(place).filter(is_it);
+            now.is_none()
+        })?;
+        // A file that was not met stays watched: it may have moved during the walk.
+        self.files.extend(now.clone().map(|place| (handle, place)));
+        Ok(now)
+    }
+}
+
+fn handle_at(places: &ReplicatedDirectories, at: &Location) -> io::Result<Option<KernelHandle>> {
+    let file = found(places.open(at, OpenFor::Status))?;
+    file.map(|file| KernelHandle::of(descriptor(&*file))).transpose()
+}

@@ -1,0 +1,104 @@
+//! Windows under one agent: its timer, scripts and virtual addresses, sleep and reboot.
+
+use std::{cell::Cell, io, time::Duration};
+
+use havre_core::{filter::FilterRequest, ids::ModuleId, time::Instant};
+use havre_runtime::{
+    node::{daemon::DaemonContext, server::ServerSystem},
+    system::{
+        guard::Deadlines,
+        script::{ScriptLineSink, ScriptPlace, windows_tool},
+        vip::{AddressPermission, VipSettings},
+    },
+};
+use windows_sys::Win32::System::Power::{
+    ES_CONTINUOUS, ES_SYSTEM_REQUIRED, SetThreadExecutionState,
+};
+
+use crate::{
+    daemon::clock,
+    network::{IpHelper, vip::ModuleAddresses},
+    process::{probe::WindowsProbes, script::WindowsScripts},
+};
+
+/// Timers stand still while the machine sleeps: this bounds how late one is afterwards.
+const NAP_MAX: Duration = Duration::from_millis(250);
+/// "Application: unstable", in the list of `shutdown /?`.
+const REBOOT_REASON: &str = "4:6";
+
+#[derive(Debug, Default)]
+pub(crate) struct WindowsSystem {
+    serves: Cell<bool>,
+}
+
+impl ServerSystem for WindowsSystem {
+    type Scripts = WindowsScripts;
+    type Addresses = ModuleAddresses<IpHelper>;
+    type Probes = WindowsProbes;
+
+    const CLOCK: fn() -> Instant = clock::now;
+
+    fn start(_: &DaemonContext) -> anyhow::Result<Self> {
+        Ok(Self::default())
+    }
+
+    async fn sleep_until(&self, deadline: Instant) -> io::Result<()> {
+        while clock::now() < deadline {
+            tokio::time::sleep(deadline.since(clock::now()).min(NAP_MAX)).await;
+        }
+        Ok(())
+    }
+
+    fn scripts(&self, place: ScriptPlace, sink: ScriptLineSink) -> io::Result<WindowsScripts> {
+        WindowsScripts::new(place, sink)
+    }
+
+    fn addresses(&self, settings: VipSettings, allowed: AddressPermission) -> Self::Addresses {
+        ModuleAddresses::start(IpHelper, settings, move || allowed.now())
+    }
+
+    async fn filter(
+        &self,
+        _: ModuleId,
+        request: FilterRequest,
+        _: Option<&Self::Addresses>,
+    ) -> Result<(), String> {
+        if matches!(request, FilterRequest::Set(table) if !table.interfaces.is_empty()) {
+            return Err("Windows nodes share no address: use a load balancer".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Keeps an idle machine awake while it serves. A person can still send it to sleep.
+    fn guarded(&self, modules: &Deadlines) {
+        let serves = !modules.is_empty();
+        if self.serves.replace(serves) != serves {
+            let needed = if serves { ES_SYSTEM_REQUIRED } else { 0 };
+            // SAFETY: it takes only flags.
+            unsafe { SetThreadExecutionState(ES_CONTINUOUS | needed) };
+        }
+    }
+
+    fn reboot() -> io::Result<()> {
+        let words = ["/r", "/f", "/t", "0", "/d", REBOOT_REASON, "/c", "Havre: automatic_reboot"];
+        windows_tool("shutdown.exe").args(words).spawn().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_machine_is_kept_awake_only_while_it_serves() {
+        let awake_after = |changes: &[&Deadlines]| {
+            let system = WindowsSystem::default();
+            changes.iter().for_each(|modules| system.guarded(modules));
+            // SAFETY: it takes only flags, and returns those from before.
+            unsafe { SetThreadExecutionState(ES_CONTINUOUS) & ES_SYSTEM_REQUIRED != 0 }
+        };
+        let serving = Deadlines::from([(ModuleId(1), Instant::FAR_FUTURE)]);
+        assert!(!awake_after(&[&serving, &Deadlines::new()]));
+        assert!(awake_after(&[&serving]));
+    }
+}

@@ -1,0 +1,120 @@
+//! The daemon's Windows half: clock, service manager, guard, console, and the modules' data paths.
+
+use std::{
+    cell::OnceCell,
+    os::windows::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    rc::Rc,
+};
+
+use anyhow::{Context, Result};
+use havre_core::{config::module::ModuleConfig, time::Instant};
+use havre_runtime::{
+    api::PipeMaker,
+    network::cluster::random,
+    node::{
+        daemon::{ConsoleContext, DaemonContext, Platform, Ports, RunningConsole},
+        server::ServerOs,
+    },
+};
+use windows_sys::Win32::System::{Registry::REG_OPTION_VOLATILE, Threading::DETACHED_PROCESS};
+
+use crate::{
+    daemon::{clock, os::WindowsSystem, service, setup::WindowsMachine},
+    process,
+    storage::disk::{self, WindowsVolume},
+    win32::{registry::RegistryKey, rights},
+};
+
+/// Kept in memory only, so that it is gone after a reboot.
+const BOOT_KEY: &str = r"SOFTWARE\Havre.Boot";
+
+/// Windows, as the daemon sees it.
+#[derive(Debug)]
+pub(crate) struct WindowsPlatform {
+    state_dir: OnceCell<PathBuf>,
+}
+
+impl WindowsPlatform {
+    pub(crate) fn new() -> Self {
+        service::stop_at_ctrl_c();
+        Self { state_dir: OnceCell::new() }
+    }
+}
+
+impl Platform for WindowsPlatform {
+    type Os = ServerOs<WindowsSystem, WindowsVolume>;
+
+    const PIPES: PipeMaker = rights::private_pipe;
+
+    fn clock(&self) -> fn() -> Instant {
+        clock::now
+    }
+
+    async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>> {
+        process::raise_thread();
+        self.state_dir.get_or_init(|| context.state_dir.clone());
+        let mut guard = Command::new(std::env::current_exe().context("the path of this program")?);
+        // Without the daemon's console, whose closing would end it too.
+        guard.creation_flags(DETACHED_PROCESS).stderr(Stdio::null());
+        let open = disk::opener(&context);
+        ServerOs::start(context, guard, open).map(Rc::new)
+    }
+
+    fn console(&self, context: ConsoleContext) -> Result<Option<RunningConsole>> {
+        havre_console::start(context, &WindowsMachine).map(Some)
+    }
+
+    async fn set_up(&self, state_dir: &Path, ports: Ports) -> Result<()> {
+        havre_console::await_cluster(state_dir, ports, &WindowsMachine, service::ready).await
+    }
+
+    fn ready(&self) {
+        service::ready();
+    }
+
+    fn alive(&self) {
+        service::alive();
+    }
+
+    async fn stop_requested(&self) {
+        service::stop_requested().await;
+    }
+
+    async fn is_replaced(&self) -> bool {
+        self.state_dir.get().is_some_and(|state_dir| service::is_restarted(state_dir))
+    }
+
+    fn outlives(&self, config: &ModuleConfig) -> bool {
+        config.rfs.is_none()
+    }
+
+    fn leave(&self) {
+        service::stopped();
+        std::process::exit(0);
+    }
+
+    fn machine_start(&self) -> Option<String> {
+        boot_number().map(|number| number.to_string())
+    }
+}
+
+/// Drawn by the first who asks. The time of the boot would not do: it moves when the clock is set.
+fn boot_number() -> Option<u64> {
+    let key = RegistryKey::create(BOOT_KEY, REG_OPTION_VOLATILE).ok()?;
+    key.number("Number").ok().or_else(|| {
+        let number = u64::from_be_bytes(random().ok()?);
+        key.set_number("Number", number).ok().map(|()| number)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_boot_keeps_its_number() {
+        assert_eq!(boot_number().expect("drawn"), boot_number().expect("read"));
+    }
+}

@@ -1,0 +1,147 @@
+//! Virtual addresses on a network that exists only in memory.
+
+use havre_runtime::system::vip::AnnouncementRepetition;
+
+use super::*;
+use crate::{
+    network::{NetworkCard, NetworkPicture},
+    testing::until,
+};
+
+#[derive(Default)]
+struct ModelState {
+    picture: NetworkPicture,
+    /// Questions that another host will still answer.
+    claims: u32,
+    /// Another host has the address and was not heard.
+    hidden_holder: bool,
+    announcements: u32,
+    resets: u32,
+}
+
+#[derive(Clone, Default)]
+struct ModelNetwork(Arc<Mutex<ModelState>>);
+
+impl ModelNetwork {
+    fn state(&self) -> MutexGuard<'_, ModelState> {
+        self.0.lock().expect("no panic")
+    }
+
+    /// Card and prefix of the virtual address.
+    fn place(&self) -> Option<(u32, u8)> {
+        self.state().picture.find(vip().addr).map(|address| (address.card, address.prefix))
+    }
+}
+
+impl NetworkStack for ModelNetwork {
+    fn read(&self) -> io::Result<NetworkPicture> {
+        Ok(self.state().picture.clone())
+    }
+
+    fn claimant(&self, _: u32, _: IpAddr, _: DuplicateDetection) -> io::Result<Option<String>> {
+        let mut state = self.state();
+        let Some(rest) = state.claims.checked_sub(1) else { return Ok(None) };
+        state.claims = rest;
+        Ok(Some("02-00-00-00-00-07".to_owned()))
+    }
+
+    fn add(&self, mut address: CardAddress) -> io::Result<()> {
+        if self.state().hidden_holder {
+            address.standing = AddressStanding::Duplicate;
+        }
+        self.state().picture.addresses.push(address);
+        Ok(())
+    }
+
+    fn remove(&self, address: CardAddress) -> io::Result<()> {
+        self.state().picture.addresses.retain(|own| *own != address);
+        Ok(())
+    }
+
+    fn announce(&self, _: CardAddress) -> io::Result<()> {
+        self.state().announcements += 1;
+        Ok(())
+    }
+
+    fn reset_connections(&self, _: IpAddr) -> io::Result<()> {
+        assert!(self.place().is_some(), "no reset can be sent from an address that is gone");
+        self.state().resets += 1;
+        Ok(())
+    }
+}
+
+fn vip() -> VirtualIp {
+    VirtualIp { addr: [192, 0, 2, 100].into(), prefix: None, interface: None, shared: false }
+}
+
+fn node(allowed: fn() -> bool) -> (ModelNetwork, ModuleAddresses<ModelNetwork>) {
+    let network = ModelNetwork::default();
+    for (host, prefix, has_link) in [(1, 16, true), (2, 24, false), (3, 24, true)] {
+        let (index, addr) = (u32::from(host), [192, 0, 2, host].into());
+        let picture = &mut network.state().picture;
+        picture.cards.push(NetworkCard { index, name: format!("Ethernet {index}"), has_link });
+        let standing = AddressStanding::Usable;
+        picture.addresses.push(CardAddress { card: index, addr, prefix, standing });
+    }
+    let [interval, elapse] = [5, 100].map(Duration::from_secs);
+    let reroute = [(vip().addr, AnnouncementRepetition { interval, elapse })].into();
+    let settings = VipSettings { tcp_reset: true, reroute };
+    (network.clone(), ModuleAddresses::start(network, settings, allowed))
+}
+
+#[test]
+fn an_address_is_set_announced_kept_and_removed() {
+    let (network, addresses) = node(|| true);
+    network.state().claims = 1;
+    addresses.add(&vip()).expect("the former holder lets go");
+    assert_eq!(network.place(), Some((3, 24)), "the narrowest network with a link");
+    until("announcements are repeated", || network.state().announcements > 2);
+    network.state().picture.addresses.pop();
+    until("it is set again", || network.place().is_some());
+    assert_eq!(addresses.remove(vip().addr), Ok(true));
+    until("its keeper ends", || Arc::strong_count(&addresses.0) == 1);
+    assert_eq!(addresses.remove(vip().addr), Ok(false));
+    assert_eq!(network.state().resets, 1);
+}
+
+#[test]
+fn an_address_of_another_host_is_refused() {
+    let (network, addresses) = node(|| true);
+    network.state().hidden_holder = true;
+    assert!(addresses.add(&vip()).expect_err("in use").contains("conflict"));
+    assert_eq!(network.place(), None);
+    network.state().claims = u32::MAX;
+    assert!(addresses.add(&vip()).expect_err("in use").contains("02-00-00-00-00-07"));
+}
+
+#[test]
+fn nothing_is_set_after_a_removal_or_after_the_guards_deadline() {
+    let (network, addresses) = node(|| true);
+    let order = addresses.order(vip().addr);
+    assert_eq!(addresses.remove(vip().addr), Ok(false));
+    addresses.carry_out(&vip(), order, DuplicateDetection::Quick).expect_err("overtaken");
+    assert_eq!(network.place(), None);
+    let (network, addresses) = node(|| false);
+    assert!(addresses.add(&vip()).expect_err("too late").contains("stood still"));
+    assert_eq!(network.state().resets, 0, "not even for a moment");
+}
+
+#[test]
+fn a_named_card_is_taken_and_a_missing_one_is_told() {
+    let (network, addresses) = node(|| true);
+    let on = |name: &str| VirtualIp { interface: Some(name.to_owned()), ..vip() };
+    assert!(addresses.look(&on("eth0")).expect_err("unknown").contains("ipconfig"));
+    addresses.look(&VirtualIp { addr: [10, 0, 0, 1].into(), ..vip() }).expect_err("no network");
+    addresses.add(&on("ethernet 1")).expect("set");
+    assert_eq!(network.place(), Some((1, 16)));
+    drop(addresses);
+    assert_eq!(network.place(), None);
+}
+
+#[test]
+fn arp_reroute_repeats_the_announcement_until_its_end() {
+    let (_, addresses) = node(|| true);
+    let after = |seconds| addresses.0.announcement_after(vip().addr, Duration::from_secs(seconds));
+    assert_eq!([14, 70].map(after), [15, 75].map(Duration::from_secs));
+    assert_eq!(after(96), Duration::MAX);
+}

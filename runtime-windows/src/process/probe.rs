@@ -1,0 +1,145 @@
+//! Answers the questions of checkers on Windows, and watches what they watch.
+
+mod processes;
+mod program;
+mod service;
+
+use std::{net::IpAddr, time::Duration};
+
+use havre_core::probe::Finding;
+use havre_runtime::{
+    node::server::on_a_thread,
+    system::{
+        probe::{CheckerKey, SystemProbes, processes::ProcessOrigin},
+        script::ScriptPlace,
+    },
+};
+
+pub(crate) use self::processes::kill;
+use self::{
+    processes::WindowsProcesses,
+    program::{ProgramKind, RunningPrograms},
+};
+use crate::network::{self, AddressStanding, IpHelper, NetworkPicture, NetworkStack, ping};
+
+#[derive(Debug, Default)]
+pub(crate) struct WindowsProbes(RunningPrograms);
+
+impl SystemProbes for WindowsProbes {
+    type Programs = ScriptPlace;
+    type Processes = WindowsProcesses;
+
+    fn ping(targets: &[IpAddr], limit: Duration) -> bool {
+        ping::any_answers(targets, limit)
+    }
+
+    fn programs(place: ScriptPlace) -> ScriptPlace {
+        place
+    }
+
+    async fn run(
+        &self,
+        asker: CheckerKey,
+        exec: &str,
+        args: &[String],
+        place: &ScriptPlace,
+        limit: Option<Duration>,
+    ) -> Finding {
+        self.0.run(asker, exec, ProgramKind::Checker(args.to_vec()), place, limit).await
+    }
+
+    async fn repair(
+        &self,
+        asker: CheckerKey,
+        exec: &str,
+        place: &ScriptPlace,
+        limit: Option<Duration>,
+    ) -> Finding {
+        self.0.run(asker, exec, ProgramKind::Repair, place, limit).await
+    }
+
+    fn kill(&self, asker: CheckerKey) {
+        self.0.kill(asker);
+    }
+
+    fn processes(
+        name: &str,
+        name_regex: Option<&str>,
+        arg_regex: Option<&str>,
+        origin: ProcessOrigin,
+        _: Option<&ScriptPlace>,
+    ) -> Result<WindowsProcesses, String> {
+        WindowsProcesses::new(name, name_regex, arg_regex, origin)
+    }
+
+    fn service(name: &str) -> Finding {
+        service::state(name).0
+    }
+
+    async fn watch_service(name: String, report: impl Fn(Finding)) {
+        service::watch(name, report).await;
+    }
+
+    fn link_of(addr: IpAddr) -> Finding {
+        on_network(|network| {
+            let near = network.find(addr).or_else(|| network.beside(addr, None));
+            match near.and_then(|near| network.card(near.card)) {
+                Some(card) if card.has_link => Finding::Up,
+                Some(card) => Finding::Down(format!("{} has no link", card.name)),
+                None => Finding::Unable(format!("no network card has {addr} or its network")),
+            }
+        })
+    }
+
+    fn is_set(addr: IpAddr) -> Finding {
+        on_network(|network| match network.find(addr).map(|address| address.standing) {
+            None => Finding::Down(format!("{addr} is not set here")),
+            Some(AddressStanding::Duplicate) => Finding::Down(format!("another host has {addr}")),
+            Some(_) => Finding::Up,
+        })
+    }
+
+    /// Windows does not ask the network for an address of its own: only its verdict is known.
+    fn held(addr: IpAddr) -> Finding {
+        Self::is_set(addr)
+    }
+
+    async fn watch_network(
+        look: impl Fn() -> Finding + Clone + Send + 'static,
+        report: impl Fn(Finding),
+    ) {
+        let mut told = None;
+        loop {
+            let changed = network::changes().notified();
+            let finding = on_a_thread(look.clone()).await;
+            if told.replace(finding.clone()).as_ref() != Some(&finding) {
+                report(finding);
+            }
+            changed.await;
+        }
+    }
+}
+
+fn on_network(judge: impl FnOnce(NetworkPicture) -> Finding) -> Finding {
+    IpHelper.read().map_or_else(|error| Finding::Unable(format!("network cards: {error}")), judge)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_loopback_is_up_and_an_address_of_no_card_is_not() {
+        let (own, nobodys) = ([127, 0, 0, 1].into(), "2001:db8::77".parse().expect("an address"));
+        assert_eq!(WindowsProbes::link_of(own), Finding::Up);
+        assert_eq!(WindowsProbes::held(own), Finding::Up);
+        assert!(matches!(WindowsProbes::link_of(nobodys), Finding::Unable(_)));
+        crate::testing::block_on(async {
+            let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+            let look = move || WindowsProbes::is_set(nobodys);
+            let report = move |finding| drop(tell.send(finding));
+            tokio::task::spawn_local(WindowsProbes::watch_network(look, report));
+            assert!(matches!(told.recv().await, Some(Finding::Down(_))));
+        });
+    }
+}

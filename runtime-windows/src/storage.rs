@@ -1,0 +1,4 @@
+//! TODO
+
+pub(crate) mod disk;
+pub(crate) mod image;

@@ -1,0 +1,84 @@
+//! Replicated directories: NTFS on the virtual disks of a block volume.
+//!
+//! ```text
+//! volume (orders of the daemon) --.
+//!                                 attachment (sequences) - place (folders) - host - native
+//! adoption (one command) - copy --'
+//! ```
+//! Everything that needs an initiator or a real disk is behind [`host::DiskHost`], so that the
+//! sequences are tested against a model. See docs/user/windows/disks.md.
+
+pub(crate) mod adoption;
+pub(crate) mod attachment;
+mod copy;
+pub(crate) mod host;
+pub(crate) mod native;
+pub(crate) mod place;
+mod security;
+#[cfg(test)]
+mod tests;
+mod volume;
+mod worker;
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::{Context as _, Result};
+use havre_runtime::{
+    node::daemon::DaemonContext,
+    packages::{ConfiguredDisk, InstalledModule},
+    terminal::say,
+    volume::{
+        block::{BlockSettings, DiskAccess},
+        link::PeerLinks,
+        path::DataPathOpener,
+    },
+};
+
+pub(crate) use self::volume::WindowsVolume;
+use self::{
+    adoption::DiskAdoption,
+    attachment::{DiskAttachment, DismountKind},
+    native::NativeDisks,
+    place::DiskPlace,
+};
+use crate::storage::image;
+
+pub(crate) fn opener(context: &DaemonContext) -> DataPathOpener<WindowsVolume> {
+    let (state_dir, inbox) = (context.state_dir.clone(), context.inbox.clone());
+    let links = PeerLinks::new(context);
+    let open = move |module: &InstalledModule| -> Result<Option<WindowsVolume>> {
+        if module.config.rfs.is_none() {
+            return Ok(None);
+        }
+        let settings = BlockSettings::of(&state_dir, module, links.of(module)?, image::SYSTEM);
+        let (inbox, id) = (inbox.clone(), module.id);
+        let tell = move |news| inbox.volume_news(id, news);
+        settings.map(|it| WindowsVolume::start(it, Arc::new(NativeDisks), tell)).transpose()
+    };
+    Box::new(move |module| open(module).map_err(|error| format!("{error:#}")))
+}
+
+/// Takes away the disks of a dead daemon. Blocks for as long as the initiator holds requests.
+pub(crate) fn fence(state_dir: &Path, module: &InstalledModule) {
+    let notes = BlockSettings::notes_of(state_dir, &module.name);
+    let places = module.config.rfs.as_ref().map(DiskPlace::all).unwrap_or_default();
+    if !places.is_empty()
+        && let Ok(Some(access)) = DiskAccess::read(&notes)
+    {
+        let disks = DiskAttachment::new(Arc::new(NativeDisks), access.target, &notes, places);
+        if let Err(error) = disks.detach(DismountKind::Forced) {
+            tracing::warn!(module = module.name, error = format!("{error:#}"), "disks stay");
+        }
+    }
+}
+
+/// `havre volume adopt`.
+pub(crate) fn adopt(_state_dir: &Path, disk: &ConfiguredDisk, size: Option<u64>) -> Result<()> {
+    let places = disk.module.config.rfs.as_ref().map(DiskPlace::all).unwrap_or_default();
+    let place = places.get(usize::from(disk.number)).context("it is no replicated directory")?;
+    // The copy goes on when nobody reads about it.
+    let tell = &|line| drop(say(line));
+    DiskAdoption { host: Arc::new(NativeDisks), place, tell }.run(size)?;
+    let (dir, name) = (place.dir.display(), &disk.module.name);
+    say(format!("{dir} shows its files while this node is primary. Next: havre prim -m {name}"))
+}

@@ -1,0 +1,153 @@
+//! A replicated directory and the folder beside it.
+//!
+//! ```text
+//! DIR                  junction to DIR.havre\volume\data; leads nowhere except on the primary
+//! DIR.havre\disk.img   the image
+//! DIR.havre\volume     where NTFS is mounted
+//! DIR.havre\before-1   what DIR held before it became a junction
+//! ```
+//! The application gets a folder and not the root, where Windows keeps "System Volume Information"
+//! and where Microsoft supports no databases of SQL Server (KB 819546).
+
+use std::{
+    fs::{self, File},
+    path::{Component, Path, PathBuf, Prefix},
+};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use havre_core::config::module::{ReplicatedKind, RfsConfig};
+use havre_runtime::{system::store, volume::block::IMAGE_NAME};
+
+use super::{host::DiskHost, security};
+
+#[derive(Debug, Clone)]
+pub(crate) struct DiskPlace {
+    pub(crate) dir: PathBuf,
+    pub(crate) folder: PathBuf,
+    to_check: Vec<PathBuf>,
+}
+
+/// What is at the name of the directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PlaceContent {
+    Missing,
+    Empty,
+    Files,
+    Junction,
+}
+
+impl DiskPlace {
+    /// By logical unit number; none for whole disks.
+    pub(super) fn all(rfs: &RfsConfig) -> Vec<Self> {
+        let directories = rfs.directories.iter().filter(|_| rfs.disk.kind != ReplicatedKind::Block);
+        directories.map(|config| Self::of(&config.dir, &config.to_check)).collect()
+    }
+
+    pub(crate) fn of(dir: &Path, to_check: &[PathBuf]) -> Self {
+        let dir = resolved(dir).unwrap_or_else(|| dir.components().collect());
+        Self { folder: dir.with_added_extension("havre"), dir, to_check: to_check.to_vec() }
+    }
+
+    /// For a target outside any module. The next run finds by it the session that this one left.
+    pub(crate) fn name(&self, purpose: &str) -> String {
+        let digest = blake3::hash(self.dir.to_string_lossy().to_lowercase().as_bytes());
+        format!("{purpose}-{}", &digest.to_hex()[..16])
+    }
+
+    pub(crate) fn image(&self) -> PathBuf {
+        self.folder.join(IMAGE_NAME)
+    }
+
+    pub(super) fn mount_point(&self) -> PathBuf {
+        self.folder.join("volume")
+    }
+
+    pub(super) fn data(&self) -> PathBuf {
+        self.mount_point().join("data")
+    }
+
+    pub(super) fn before(&self, number: u32) -> PathBuf {
+        self.folder.join(format!("before-{number}"))
+    }
+
+    /// Changes nothing. An error: no disk can be put here.
+    pub(super) fn look(&self, host: &dyn DiskHost) -> Result<PlaceContent> {
+        let dir = self.dir.display();
+        let Some(parent) = self.dir.parent().filter(|parent| is_on_a_drive(parent)) else {
+            bail!("{dir} is a whole drive or a share: replicate a folder of a local drive");
+        };
+        ensure!(parent.is_dir(), "{} is missing: attach its drive, or make it", parent.display());
+        if let Some(target) = host.link_of(&self.dir) {
+            let plain = |path: &Path| path.to_string_lossy().to_lowercase();
+            ensure!(
+                plain(&target).trim_start_matches(r"\\?\") == plain(&self.data()),
+                "{dir} leads to {}: replicate a plain folder there, or remove the link with rmdir",
+                target.display()
+            );
+            return Ok(PlaceContent::Junction);
+        }
+        if !self.dir.try_exists().with_context(|| dir.to_string())? {
+            return Ok(PlaceContent::Missing);
+        }
+        let mut entries = fs::read_dir(&self.dir).with_context(|| format!("cannot list {dir}"))?;
+        Ok(if entries.next().is_some() { PlaceContent::Files } else { PlaceContent::Empty })
+    }
+
+    pub(super) fn is_ready(&self, host: &dyn DiskHost) -> bool {
+        matches!(self.look(host), Ok(PlaceContent::Junction)) && self.image().exists()
+    }
+
+    /// Makes the folder, and keeps daemon and adoption apart until the file is dropped.
+    pub(super) fn claim(&self) -> Result<File> {
+        let folder = self.folder.display();
+        let made =
+            crate::win32::rights::protect(&self.folder).and_then(|()| security::seal(&self.folder));
+        made.with_context(|| format!("cannot keep {folder} for administrators"))?;
+        let lock = store::open_private(&self.folder.join("lock")).context(folder.to_string())?;
+        let busy = "is in use: wait until `havre volume adopt` has ended";
+        lock.try_lock().map_err(|_| anyhow!("{folder} {busy}"))?;
+        Ok(lock)
+    }
+
+    /// Makes the directory a junction. If it has files, says where they are now.
+    pub(super) fn take(&self, host: &dyn DiskHost, tell: &dyn Fn(String)) -> Result<()> {
+        let dir = self.dir.display();
+        let in_use = |error| anyhow!("{dir} cannot be set aside: {error}; end what uses it");
+        match self.look(host)? {
+            PlaceContent::Junction => return Ok(()),
+            PlaceContent::Missing => {}
+            PlaceContent::Empty => fs::remove_dir(&self.dir).map_err(in_use)?,
+            PlaceContent::Files => {
+                let free = (1..u32::MAX).map(|number| self.before(number)).find(|at| !at.exists());
+                let aside = free.context("no name is free")?;
+                store::rename(&self.dir, &aside).map_err(in_use)?;
+                let aside = aside.display();
+                tell(format!("what {dir} held is kept in {aside}: delete it when all is well"));
+            }
+        }
+        host.link(&self.dir, &self.data()).with_context(|| format!("cannot make {dir} a junction"))
+    }
+
+    /// Looks below `root` for what `<tocheck>` names.
+    pub(super) fn check(&self, root: &Path) -> Result<()> {
+        for path in &self.to_check {
+            root.join(path).symlink_metadata().map_err(|error| {
+                let path = self.dir.join(path);
+                anyhow!("{}, which <tocheck> demands: {error}; are these the data?", path.display())
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Without short names and letters made by `subst`, which other accounts do not see.
+fn resolved(dir: &Path) -> Option<PathBuf> {
+    let parent = fs::canonicalize(dir.parent()?).ok()?;
+    let plain = Path::new(parent.to_str()?.strip_prefix(r"\\?\")?);
+    Some(if is_on_a_drive(plain) { plain } else { &parent }.join(dir.file_name()?))
+}
+
+fn is_on_a_drive(path: &Path) -> bool {
+    let first = path.components().next();
+    matches!(first, Some(Component::Prefix(prefix)) if matches!(prefix.kind(), Prefix::Disk(_)))
+}

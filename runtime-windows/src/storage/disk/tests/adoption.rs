@@ -1,0 +1,133 @@
+//! Adoption loses nothing, whatever fails and wherever it is interrupted.
+
+use std::{
+    cell::RefCell,
+    fs::File,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use super::{model::ModelFault, *};
+use crate::storage::disk::{adoption::size_for, host::DiskHost, native::DriveRoom, security};
+
+#[track_caller]
+fn assert_adopted(TestSite { host, place, .. }: &TestSite) {
+    assert!(place.image().exists() && has_rows(&place.before(1)));
+    assert!(has_rows(&host.newest_data()) || has_rows(&place.data()));
+    assert_eq!(host.link_of(&place.dir), Some(place.data()));
+    assert!(host.state().session.is_none());
+    assert!(!host.state().is_dirty && !place.folder.join("adopting").exists());
+}
+
+#[track_caller]
+fn assert_untouched(TestSite { place, .. }: &TestSite) {
+    assert!(has_rows(&place.dir));
+    assert!(!place.image().exists() && !place.folder.join("adopting").exists());
+}
+
+#[test]
+fn files_arrive_with_rights_and_times_and_the_old_ones_are_kept() -> Result<()> {
+    let site = TestSite::new()?;
+    let deep = "a long name of a folder\\".repeat(12);
+    fs::create_dir_all(site.place.dir.join(&deep))?;
+    fs::write(site.place.dir.join(&deep).join("file"), vec![7; 3 << 20])?;
+    let long_ago = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1 << 30);
+    File::options().write(true).open(site.place.dir.join(FILE))?.set_modified(long_ago)?;
+    security::seal(&site.place.dir.join("tables"))?;
+    let rights = security::read(&site.place.dir.join("tables"))?;
+    let told = RefCell::new(String::new());
+    site.adopt(&|line| told.borrow_mut().push_str(&line))?;
+    assert_adopted(&site);
+    let data = site.host.newest_data();
+    assert_eq!(fs::read_dir(&data)?.count(), 2, "nothing of Windows is among them");
+    assert_eq!(fs::metadata(data.join(&deep).join("file"))?.len(), 3 << 20);
+    assert_eq!(fs::metadata(data.join(FILE))?.modified()?, long_ago);
+    assert!(security::read(&data.join("tables"))? == rights);
+    assert!(security::read(&data.join(deep))? != rights);
+    assert!(["copied 3.0 MiB of 3.0 MiB", "before-1"].iter().all(|it| told.borrow().contains(it)));
+    assert_refused(site.adopt(&drop), "is there already");
+    Ok(())
+}
+
+fn with_a_fault_at_every_step(fault: ModelFault) -> Result<()> {
+    let steps = TestSite::adopted()?.host.plan(None);
+    for (step, name) in steps.into_iter().enumerate() {
+        if fault == ModelFault::Death && QUESTIONS.contains(&name) {
+            // It would leave the same as at the next call.
+            continue;
+        }
+        println!("{fault:?} at step {step}, {name}");
+        let site = TestSite::new()?;
+        site.host.plan(Some((step, fault)));
+        match catch_unwind(AssertUnwindSafe(|| site.adopt(&drop))) {
+            Ok(result) => assert_refused(result, "planted"),
+            Err(cause) => assert!(cause.is::<ModelFault>()),
+        }
+        assert!(!site.place.image().exists());
+        assert!(has_rows(&site.place.dir) || has_rows(&site.place.before(1)));
+        let went_on = fs::write(site.place.dir.join("newer"), "rows").is_ok();
+        site.host.plan(None);
+        site.adopt(&drop)?;
+        assert_adopted(&site);
+        assert_eq!(site.host.newest_data().join("newer").exists(), went_on);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_failure_at_any_step_loses_nothing_and_the_next_attempt_succeeds() -> Result<()> {
+    with_a_fault_at_every_step(ModelFault::Lasting)
+}
+
+#[test]
+fn an_interruption_at_any_step_loses_nothing_and_the_next_attempt_succeeds() -> Result<()> {
+    with_a_fault_at_every_step(ModelFault::Death)
+}
+
+#[test]
+fn a_copy_that_differs_never_becomes_the_disk() -> Result<()> {
+    let site = TestSite::new()?;
+    let meddle = |moment: &str, file: &Path| {
+        site.adopt(&|line| drop(line.starts_with(moment).then(|| fs::write(file, "rowz"))))
+    };
+    assert_refused(meddle("copied", &site.place.data().join(FILE)), "its copy differs");
+    assert_untouched(&site);
+    assert_refused(meddle("making", &site.place.dir.join("late")), "files changed meanwhile");
+    assert_untouched(&site);
+    Ok(())
+}
+
+#[test]
+fn what_is_in_use_or_not_the_data_is_refused_before_a_disk_is_made() -> Result<()> {
+    let site = TestSite::new()?;
+    let DiskPlace { dir, .. } = &site.place;
+    for (obstacle, words) in [
+        (site.place.claim()?, "wait until"),
+        (File::options().append(true).open(dir.join(FILE))?, "100%.db: it is in use"),
+    ] {
+        assert_refused(site.adopt(&drop), words);
+        drop(obstacle);
+        assert_untouched(&site);
+    }
+    fs::remove_file(dir.join(FILE))?;
+    assert_refused(site.adopt(&drop), "<tocheck>");
+    fs::remove_dir_all(dir)?;
+    assert_refused(site.adopt(&drop), "is missing");
+    site.host.link(dir, &site.place.data())?;
+    assert_refused(site.adopt(&drop), "without a disk");
+    site.host.link(dir, site.root.path())?;
+    assert_refused(site.adopt(&drop), "leads to");
+    assert_refused(
+        DiskPlace::of(Path::new(r"C:\"), &[]).look(&*site.host).map(drop),
+        "whole drive",
+    );
+    assert!(!site.host.plan(None).contains(&"log_in"));
+    Ok(())
+}
+
+#[test]
+fn disk_and_drive_must_have_room_for_the_files() {
+    let drive = DriveRoom { free: 2 << 30, total: (8 << 30) + 512 };
+    assert_eq!(size_for(1 << 30, drive, None).ok(), Some(8 << 30));
+    assert_refused(size_for(1 << 30, drive, Some(1 << 30)).map(drop), "larger --size");
+    assert_refused(size_for(2 << 30, drive, None).map(drop), "make room");
+}

@@ -1,0 +1,238 @@
+//! Configurations over the interface: staged on every node first, then applied on each.
+//!
+//! | request | answer |
+//! |---|---|
+//! | `POST /api/v1/configurations/NAME/stage?id=` and a package | [`StagedConfiguration`], or 409 |
+//! | `POST /api/v1/configurations/NAME/apply` | [`SetupReport`] once it is in force, or 409 |
+//! | `POST /api/v1/configurations/NAME/unstage` | 202 |
+//! | `POST /api/v1/configurations/NAME/deconfig` | [`SetupReport`] once it is gone, or 409 |
+//! | `POST /api/v1/configurations/NAME/uninstall` | [`RemovedModule`], or 409 |
+//! | `GET /api/v1/configurations` | the [`InstalledEntry`] modules |
+//!
+//! The module's configuration scripts ([`setup`]) run here; their output goes into the module's
+//! log.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use axum::{
+    Json, Router,
+    body::Bytes,
+    extract::{DefaultBodyLimit, Path as Segments, Query, State},
+    http::StatusCode,
+    routing::{get, post},
+};
+use havre_core::status::{ModuleStatus, Phase, State as ModuleState};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{
+    InstalledEntry, RemovedModule, StagedConfiguration,
+    routes::{Api, RefusedRequest, reload_now},
+};
+use crate::{
+    events::log::LogEntry,
+    network::cluster::ClusterMembership,
+    packages::{
+        ConfigurationPreview, InstalledModule, ModuleError, ModuleFolders,
+        archive::{PACKAGE_BYTES_MAX, Package},
+        setup::{self, SETUP_LIMIT, SetupReport, SetupScript},
+    },
+};
+
+/// Longest time that the scripts of one request take: `apply` runs two.
+pub(super) const SCRIPTS_LIMIT: Duration = SETUP_LIMIT.saturating_mul(2);
+
+/// Words of the refusals that a stop of the module would end. Nodes of all releases use them.
+pub(super) const NEEDS_STOP: &str = "such a change needs a stop";
+pub(super) const UNSETTLED: &str = "try again when it has settled";
+
+/// How long to wait for an answer: `usual`, and longer for the requests of this file, which may run
+/// scripts first.
+pub(super) fn patience(path: &str, usual: Duration) -> Duration {
+    if path.starts_with("/api/v1/configurations/") { usual + SCRIPTS_LIMIT } else { usual }
+}
+
+pub(super) fn routes() -> Router<Arc<Api>> {
+    Router::new()
+        .route("/api/v1/configurations/{name}/stage", post(stage))
+        .route("/api/v1/configurations/{name}/apply", post(apply))
+        .route("/api/v1/configurations/{name}/unstage", post(unstage))
+        .route("/api/v1/configurations/{name}/deconfig", post(deconfig))
+        .route("/api/v1/configurations/{name}/uninstall", post(uninstall))
+        .route("/api/v1/configurations", get(installed))
+        .layer(DefaultBodyLimit::max(PACKAGE_BYTES_MAX))
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct StageQuery {
+    id: u16,
+    /// Only check it, whatever state the module is in, and keep nothing.
+    #[serde(default)]
+    trial: bool,
+}
+
+/// Runs `work` on a blocking thread: here, file access would hold up the agent.
+async fn with_modules<T, W>(state_dir: PathBuf, work: W) -> Result<T, RefusedRequest>
+where
+    T: Send + 'static,
+    W: FnOnce(&ModuleFolders, &ClusterMembership) -> Result<T, ModuleError> + Send + 'static,
+{
+    let conflict = |text: String| RefusedRequest(StatusCode::CONFLICT, text);
+    let done = tokio::task::spawn_blocking(move || {
+        let membership = ClusterMembership::load(&state_dir).map_err(|error| error.to_string())?;
+        work(&ModuleFolders::of(&state_dir), &membership).map_err(|error| error.to_string())
+    });
+    match done.await {
+        Ok(result) => result.map_err(conflict),
+        Err(error) => Err(RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
+    }
+}
+
+async fn stage(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+    Query(query): Query<StageQuery>,
+    body: Bytes,
+) -> Result<Json<StagedConfiguration>, RefusedRequest> {
+    let own = name.clone();
+    let outlook = with_modules(api.state_dir.clone(), move |modules, membership| {
+        let package = Package::read(&body)?;
+        modules.stage(&own, query.id, &package, membership.config())
+    });
+    let outlook = outlook.await?;
+    let status = api.inbox.status().await?;
+    let running = status.modules.iter().find(|m| m.name == name && m.state != ModuleState::Stop);
+    let untimely = running.filter(|_| !query.trial).and_then(|now| untimely(&outlook, now));
+    let checked = match untimely {
+        Some(refusal) => Err(refusal),
+        None => {
+            let report = run_scripts(&api, &outlook.module, &[SetupScript::Confcheck]).await?;
+            report.complaint().map_or(Ok(report.lines), Err)
+        }
+    };
+    if query.trial || checked.is_err() {
+        with_modules(api.state_dir.clone(), move |modules, _| modules.unstage(&name)).await?;
+    }
+    Ok(Json(StagedConfiguration {
+        findings: checked.map_err(|refusal| RefusedRequest(StatusCode::CONFLICT, refusal))?,
+        signature: outlook.module.signature,
+        revision: outlook.module.revision,
+        active: outlook.active,
+        needs_stop: outlook.needs_stop,
+        running: running.is_some(),
+        changes: outlook.changes,
+    }))
+}
+
+/// Why a module that runs cannot take the configuration now.
+fn untimely(outlook: &ConfigurationPreview, running: &ModuleStatus) -> Option<String> {
+    let ModuleStatus { name, state, phase, .. } = running;
+    if outlook.needs_stop {
+        let changes = outlook.changes.iter().filter(|change| !change.live);
+        let changes: String = changes.map(|change| format!("\n    {change}")).collect();
+        let how = format!("havre -H \"*\" shutdown -m {name}");
+        return Some(format!("{NEEDS_STOP}; stop first: {name} ({how}){changes}"));
+    }
+    (*phase == Phase::Transient || *state == ModuleState::Wait)
+        .then(|| format!("the module is {state} {phase}: {UNSETTLED}, or stop it"))
+}
+
+async fn apply(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+) -> Result<Json<SetupReport>, RefusedRequest> {
+    let own = name.clone();
+    let applied = with_modules(api.state_dir.clone(), move |modules, membership| {
+        modules.apply_staged(&own, membership.config())
+    });
+    let (module, replaced) = applied.await?;
+    let refused = match reload_now(&api).await {
+        Ok(_) => {
+            const SCRIPTS: &[SetupScript] = &[SetupScript::Config, SetupScript::Postconfig];
+            return run_scripts(&api, &module, SCRIPTS).await.map(Json);
+        }
+        Err(refused) => refused,
+    };
+    // The daemon refused, for example because the module was started after staging. Put the old
+    // folder back, so that it matches what the node runs.
+    with_modules(api.state_dir.clone(), move |modules, _| modules.take_back(&name, replaced))
+        .await?;
+    Err(refused)
+}
+
+/// Runs scripts of a configuration, and writes what they print into the module's log.
+async fn run_scripts(
+    api: &Api,
+    module: &InstalledModule,
+    scripts: &'static [SetupScript],
+) -> Result<SetupReport, RefusedRequest> {
+    let (state_dir, own) = (api.state_dir.clone(), module.clone());
+    let run = tokio::task::spawn_blocking(move || setup::run(&state_dir, &own, scripts));
+    let report = run.await;
+    let report = report
+        .map_err(|error| RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    for line in report.lines.iter().chain(&report.failure) {
+        // The caller gets the output too, so a lost log entry does no harm.
+        let _ = api.log.write(&module.name, LogEntry::of_script(line));
+    }
+    Ok(report)
+}
+
+/// Makes this node run a stopped module no longer; it stays installed.
+async fn deconfig(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+) -> Result<Json<SetupReport>, RefusedRequest> {
+    let status = api.inbox.status().await?;
+    if status.modules.iter().any(|m| m.name == name && m.state != ModuleState::Stop) {
+        let text = format!("stop it first: havre stop -m {name}");
+        return Err(RefusedRequest(StatusCode::CONFLICT, text));
+    }
+    let own = name.clone();
+    let module = with_modules(api.state_dir.clone(), move |modules, membership| {
+        Ok(modules.active_named(&own, membership.config()))
+    });
+    let report = match module.await? {
+        Some(module) => run_scripts(&api, &module, &[SetupScript::Deconfig]).await?,
+        None => SetupReport::default(),
+    };
+    with_modules(api.state_dir.clone(), move |modules, _| modules.deactivate(&name)).await?;
+    reload_now(&api).await?;
+    Ok(Json(report))
+}
+
+/// Removes a module that the node does not run.
+async fn uninstall(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+) -> Result<Json<RemovedModule>, RefusedRequest> {
+    let kept = with_modules(api.state_dir.clone(), move |modules, _| modules.uninstall(&name));
+    Ok(Json(RemovedModule { kept: kept.await?.display().to_string() }))
+}
+
+async fn installed(
+    State(api): State<Arc<Api>>,
+) -> Result<Json<Vec<InstalledEntry>>, RefusedRequest> {
+    with_modules(api.state_dir.clone(), |modules, _| modules.list()).await.map(Json)
+}
+
+async fn unstage(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+) -> Result<StatusCode, RefusedRequest> {
+    with_modules(api.state_dir.clone(), move |modules, _| modules.unstage(&name)).await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_requests_that_may_run_scripts_have_more_time() {
+        let usual = Duration::from_secs(1);
+        assert!(patience("/api/v1/configurations/db/apply", usual) > SCRIPTS_LIMIT);
+        let of_a_module_of_that_name = "/api/v1/modules/configurations/log";
+        assert_eq!(patience(of_a_module_of_that_name, usual), usual);
+    }
+}

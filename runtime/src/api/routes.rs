@@ -1,0 +1,508 @@
+//! The interface of a daemon, version 1:
+//!
+//! | request | answer |
+//! |---|---|
+//! | `GET /api/v1/status` | [`NodeSnapshot`] |
+//! | `POST /api/v1/modules/NAME/ORDER?full=&force=&by=` | 202, or 409 with a [`ErrorReply`] |
+//! | `POST /api/v1/modules/NAME/resource`, `switch`, `class`, `loop` | see [`checks`] |
+//! | `/api/v1/modules/NAME/quarantine`, and below it | see [`quarantine`] |
+//! | `/api/v1/modules/NAME/verification` | see [`verification`] |
+//! | `GET /api/v1/modules/NAME/log?count=&all=&events=&after=&before=&search=` | [`LogReply`] |
+//! | `GET /api/v1/modules/NAME/explain?client=&client_port=&to=&protocol=&port=` | `ExplainReply` |
+//! | `GET /api/v1/log?count=&all=` | [`LogReply`] of the node itself |
+//! | `POST /api/v1/modules/NAME/log?level=I\|E\|W` with a text | 202: the text is in the log |
+//! | `GET /api/v1/about` | [`NodeDescription`] |
+//! | `GET /api/v1/commands?count=` | [`LogReply`]: the orders given to this node |
+//! | `POST /api/v1/reload` | 202 once the active modules were read again |
+//! | `POST /api/v1/configurations/NAME/...` | see [`super::configuration`] |
+//! | `GET /api/v1/nodes` | [`NodeNames`] |
+//! | any of `/api/v1/nodes/NODE/...` | what node NODE answers to `/api/v1/...` |
+//!
+//! Only root of this machine can open the socket ([`super::local`]), so nothing further is checked.
+//! The other nodes get the same interface without the last two rows ([`super::remote`]): a request
+//! is passed on once at most.
+
+pub mod checks;
+pub mod quarantine;
+pub mod verification;
+
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
+
+use axum::{
+    Extension, Json, Router,
+    body::Body,
+    extract::{Path as Segments, Query, Request, State},
+    http::{StatusCode, header::CONTENT_TYPE},
+    middleware::map_request,
+    response::{IntoResponse, Response},
+    routing::{any, get, post},
+};
+use havre_core::{
+    config::module::RuleProtocol,
+    effect::{Answer, Command},
+    event::EventLevel,
+    filter::{explain::PacketQuestion, hash::PacketSource},
+    ids::ModuleId,
+    status::NodeStatus,
+    time::Instant,
+};
+use hyper_util::service::TowerToHyperService;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use thiserror::Error;
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinError,
+};
+use tracing::warn;
+
+use super::{
+    ErrorReply, ExplainReply, LogReply, NodeDescription, NodeNames, NodeSnapshot, configuration,
+    order::order_named,
+    remote::{RemoteError, RemoteNodes},
+};
+use crate::{
+    events::{
+        log::{self, COMMAND_LOG, LogEntry, LogSelection, NODE_LOG, USER},
+        report::LogHandle,
+    },
+    node::agent::{AgentGone, Inbox},
+    packages::ModuleError,
+    system::{
+        filter::{FilterReader, FilterStatus},
+        store::StoreError,
+    },
+};
+
+/// Entries of a log that are returned unless the request says otherwise.
+pub const LOG_COUNT_DEFAULT: usize = 300;
+/// Entries of a log that are returned at most.
+pub const LOG_COUNT_MAX: usize = 100_000;
+
+/// Largest request that is passed on to another node, in bytes.
+const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Lines of one printed text that are kept.
+const PRINT_LINES_MAX: usize = 100;
+/// Characters of one printed line that are kept.
+const PRINT_LINE_CHARS_MAX: usize = 2_000;
+
+/// A request to read the active modules again.
+pub type Reload = oneshot::Sender<Result<(), ReloadError>>;
+
+/// Why the active modules are not in force after they were read again.
+#[derive(Debug, Error)]
+pub enum ReloadError {
+    #[error(transparent)]
+    Modules(#[from] ModuleError),
+    #[error(transparent)]
+    Records(#[from] StoreError),
+    /// These run; nothing has changed.
+    #[error("such a change needs a stop; stop first: {}", .0.join(", "))]
+    NeedsStop(Vec<String>),
+    /// The node or the operating system says why, and what to do.
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    Stopping(#[from] AgentGone),
+    #[error(transparent)]
+    Cancelled(#[from] JoinError),
+}
+
+/// What the request handlers need.
+#[derive(Clone)]
+pub struct Api {
+    pub inbox: Inbox,
+    pub state_dir: PathBuf,
+    /// The clock of the node: it counts from the machine's boot.
+    pub clock: fn() -> Instant,
+    pub reload: mpsc::UnboundedSender<Reload>,
+    pub log: LogHandle,
+    /// Reads what packet filters counted.
+    pub filters: FilterReader,
+    /// `None` if the daemon runs with `--admin-port off`.
+    pub neighbours: Option<Arc<RemoteNodes>>,
+    /// The routes that the console adds.
+    pub console: Router,
+}
+
+/// Who gives an order, as the command log shows it: `root`, `root@NODE`, or a person.
+#[derive(Debug, Clone)]
+pub struct Caller(pub String);
+
+/// A refused request: status and reason of the answer.
+#[derive(Debug)]
+pub struct RefusedRequest(pub StatusCode, pub String);
+
+impl IntoResponse for RefusedRequest {
+    fn into_response(self) -> Response {
+        (self.0, Json(ErrorReply { error: self.1 })).into_response()
+    }
+}
+
+/// The interface's routes for this machine.
+pub fn routes(api: Api) -> Router {
+    let nodes = Router::new()
+        .route("/api/v1/nodes", get(nodes))
+        .route("/api/v1/nodes/{node}/{*rest}", any(passed_on))
+        .with_state(Arc::new(api.clone()));
+    node_routes(api).merge(nodes).layer(Extension(Caller("root".to_owned())))
+}
+
+/// The routes that concern this node only; the other nodes may use them. The server must add a
+/// [`Caller`] to each request, or the handlers of orders fail.
+pub fn node_routes(api: Api) -> Router {
+    let console = api.console.clone();
+    Router::new()
+        .route("/api/v1/status", get(status))
+        .route("/api/v1/modules/{name}/log", get(module_log).post(print))
+        .route("/api/v1/modules/{name}/explain", get(explain))
+        .route("/api/v1/modules/{name}/{order}", post(order))
+        .route("/api/v1/log", get(node_log))
+        .route("/api/v1/commands", get(command_log))
+        .route("/api/v1/about", get(async || Json(NodeDescription::own())))
+        .route("/api/v1/reload", post(reload))
+        .merge(checks::routes())
+        .merge(quarantine::routes())
+        .merge(verification::routes())
+        .merge(configuration::routes())
+        .with_state(Arc::new(api))
+        .merge(console)
+        .layer(map_request(on_behalf))
+}
+
+#[derive(Debug, Deserialize)]
+struct PersonQuery {
+    person: String,
+}
+
+/// Root and the other nodes may say with `person=` for whom they ask.
+async fn on_behalf(mut request: Request) -> Request {
+    if let Ok(Query(PersonQuery { person })) = Query::try_from_uri(request.uri()) {
+        request.extensions_mut().insert(Caller(person));
+    }
+    request
+}
+
+impl Caller {
+    /// Writes what was asked for, and the outcome, into the command log.
+    pub fn note(&self, log: &LogHandle, command: &str, outcome: &str) {
+        let text = format!("{command} | {} | {outcome}", self.0);
+        // The order stands even if its log entry is lost.
+        log.write(COMMAND_LOG, LogEntry::of_text(EventLevel::Event, "command", &text));
+    }
+}
+
+impl From<AgentGone> for RefusedRequest {
+    fn from(error: AgentGone) -> Self {
+        Self(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+    }
+}
+
+async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, RefusedRequest> {
+    let node = api.inbox.status().await?;
+    let filters = filters(&api, &node).await;
+    Ok(Json(NodeSnapshot { filters, ..NodeSnapshot::of((api.clock)(), node) }))
+}
+
+/// What the packet filters of farms counted. One that cannot be read is left out, with a warning.
+async fn filters(api: &Api, node: &NodeStatus) -> BTreeMap<String, Vec<FilterStatus>> {
+    let farms = node.modules.iter().filter(|module| module.farm.is_some());
+    let farms: Vec<_> = farms.map(|module| (module.module, module.name.clone())).collect();
+    if farms.is_empty() {
+        return BTreeMap::new();
+    }
+    let reader = api.filters.clone();
+    let read = move || {
+        let mut all = BTreeMap::new();
+        for (module, name) in farms {
+            match reader.read(module) {
+                Ok(filters) if filters.is_empty() => {}
+                Ok(filters) => {
+                    all.insert(name, filters);
+                }
+                Err(error) => warn!(module = name, error, "packets cannot be counted"),
+            }
+        }
+        all
+    };
+    tokio::task::spawn_blocking(read).await.unwrap_or_default()
+}
+
+async fn module_named(api: &Api, name: &str) -> Result<ModuleId, RefusedRequest> {
+    let status = api.inbox.status().await?;
+    if let Some(module) = status.modules.iter().find(|module| module.name == name) {
+        return Ok(module.module);
+    }
+    let known: Vec<&str> = status.modules.iter().map(|module| module.name.as_str()).collect();
+    let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+    let text = format!(
+        "module \"{name}\" is not configured here (configured: {known}); \
+         run `havre module config -m {name}`"
+    );
+    Err(RefusedRequest(StatusCode::NOT_FOUND, text))
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct OrderQuery {
+    #[serde(default)]
+    full: bool,
+    #[serde(default)]
+    force: bool,
+    /// The detector in whose name the order is given; `None`: an administrator.
+    by: Option<String>,
+}
+
+async fn order(
+    State(api): State<Arc<Api>>,
+    Segments((name, order)): Segments<(String, String)>,
+    Query(query): Query<OrderQuery>,
+    Extension(caller): Extension<Caller>,
+) -> Result<StatusCode, RefusedRequest> {
+    let by = query.by.as_deref().map(checks::checked).transpose()?;
+    let done = give_order(&api, &name, &order, &query).await;
+    let flags = [(query.full, " --fullsync"), (query.force, " --force")];
+    let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
+    let by = by.map_or(String::new(), |by| format!(" -i {by}"));
+    note_command(&api, &caller, &format!("{order} -m {name}{flags}{by}"), done.as_ref().err());
+    done
+}
+
+/// Writes an order and its outcome into the command log.
+fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&RefusedRequest>) {
+    caller.note(&api.log, command, refused.map_or("accepted", |refused| refused.1.as_str()));
+}
+
+async fn give_order(
+    api: &Api,
+    name: &str,
+    order: &str,
+    query: &OrderQuery,
+) -> Result<StatusCode, RefusedRequest> {
+    let module = module_named(api, name).await?;
+    let Some(order) = order_named(order, query.full, query.force) else {
+        let text = format!("\"{order}\" is not an order");
+        return Err(RefusedRequest(StatusCode::NOT_FOUND, text));
+    };
+    let command = match &query.by {
+        Some(by) => Command::ModuleBy { module, order, detector: by.clone() },
+        None => Command::Module { module, order },
+    };
+    give(api, command).await
+}
+
+/// Gives a command that can only be accepted or refused.
+async fn give(api: &Api, command: Command) -> Result<StatusCode, RefusedRequest> {
+    match api.inbox.ask(command).await? {
+        Answer::Refused(reason) => Err(RefusedRequest(StatusCode::CONFLICT, reason)),
+        Answer::Accepted | Answer::Status(_) | Answer::Loop(_) | Answer::Explained { .. } => {
+            Ok(StatusCode::ACCEPTED)
+        }
+    }
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct ExplainQuery {
+    client: IpAddr,
+    #[serde(default)]
+    client_port: u16,
+    to: IpAddr,
+    /// `tcp` or `udp`.
+    #[schemars(with = "String")]
+    protocol: RuleProtocol,
+    #[serde(default)]
+    port: u16,
+}
+
+async fn explain(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+    Query(query): Query<ExplainQuery>,
+) -> Result<Json<ExplainReply>, RefusedRequest> {
+    let module = module_named(&api, &name).await?;
+    let question = PacketQuestion {
+        client: PacketSource { addr: query.client, port: query.client_port, ipid: 0 },
+        addr: query.to,
+        protocol: query.protocol,
+        port: query.port,
+    };
+    match api.inbox.ask(Command::Explain { module, question }).await? {
+        Answer::Explained { explanation, words } => Ok(Json(ExplainReply { explanation, words })),
+        Answer::Refused(reason) => Err(RefusedRequest(StatusCode::CONFLICT, reason)),
+        _ => {
+            let text = "the node did not explain it".to_owned();
+            Err(RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, text))
+        }
+    }
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct LogQuery {
+    count: Option<usize>,
+    #[serde(default)]
+    all: bool,
+    /// Leaves out what scripts and people wrote.
+    #[serde(default)]
+    events: bool,
+    /// Only entries from this moment on, in milliseconds since 1970 on that node's clock.
+    after: Option<u64>,
+    /// Only entries before this moment.
+    before: Option<u64>,
+    /// Only entries whose text contains this, in any case.
+    search: Option<String>,
+}
+
+async fn module_log(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+    Query(query): Query<LogQuery>,
+) -> Result<Json<LogReply>, RefusedRequest> {
+    module_named(&api, &name).await?;
+    read_log(&api, &name, &query).await
+}
+
+async fn node_log(
+    State(api): State<Arc<Api>>,
+    Query(query): Query<LogQuery>,
+) -> Result<Json<LogReply>, RefusedRequest> {
+    read_log(&api, NODE_LOG, &query).await
+}
+
+async fn command_log(
+    State(api): State<Arc<Api>>,
+    Query(query): Query<LogQuery>,
+) -> Result<Json<LogReply>, RefusedRequest> {
+    read_log(&api, COMMAND_LOG, &query).await
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct PrintQuery {
+    level: char,
+}
+
+/// Writes a text of a script or an operator into a module's log, line by line.
+async fn print(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+    Query(query): Query<PrintQuery>,
+    text: String,
+) -> Result<StatusCode, RefusedRequest> {
+    module_named(&api, &name).await?;
+    let level = match query.level {
+        'I' => EventLevel::Info,
+        'E' => EventLevel::Event,
+        'W' => EventLevel::Warning,
+        _ => {
+            let text = "the level of a text is I, E or W".to_owned();
+            return Err(RefusedRequest(StatusCode::BAD_REQUEST, text));
+        }
+    };
+    for line in text.lines().take(PRINT_LINES_MAX) {
+        let line: String = line.chars().take(PRINT_LINE_CHARS_MAX).collect();
+        if !api.log.write(&name, LogEntry::of_text(level, USER, &line)) {
+            let text = "the log cannot take the text now: its disk is too slow".to_owned();
+            return Err(RefusedRequest(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
+    }
+    Ok(StatusCode::ACCEPTED)
+}
+
+/// Reads a log on a blocking thread: here, its megabytes would hold up the agent.
+async fn read_log(
+    api: &Api,
+    name: &str,
+    query: &LogQuery,
+) -> Result<Json<LogReply>, RefusedRequest> {
+    let count = query.count.unwrap_or(LOG_COUNT_DEFAULT).min(LOG_COUNT_MAX);
+    let read = if query.events { log::select_events } else { log::select };
+    let LogQuery { all, after, before, .. } = *query;
+    let wanted = LogSelection { count, all, after, before, search: query.search.clone() };
+    let (state_dir, name) = (api.state_dir.clone(), name.to_owned());
+    let entries = tokio::task::spawn_blocking(move || read(&state_dir, &name, &wanted))
+        .await
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(|error| RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    Ok(Json(LogReply { entries }))
+}
+
+fn neighbours(api: &Api) -> Result<&RemoteNodes, RefusedRequest> {
+    api.neighbours.as_deref().ok_or_else(|| {
+        let text = "this daemon runs with `--admin-port off`: it does not talk to other nodes";
+        RefusedRequest(StatusCode::NOT_FOUND, text.to_owned())
+    })
+}
+
+async fn nodes(State(api): State<Arc<Api>>) -> Result<Json<NodeNames>, RefusedRequest> {
+    let neighbours = neighbours(&api)?;
+    let own = neighbours.own_name().to_owned();
+    Ok(Json(NodeNames { own, nodes: neighbours.names().to_vec() }))
+}
+
+/// Passes a request on to the node that it names; this node may be named too.
+async fn passed_on(
+    State(api): State<Arc<Api>>,
+    Segments((node, rest)): Segments<(String, String)>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> Result<Response, RefusedRequest> {
+    let neighbours = neighbours(&api)?;
+    let query = request.uri().query().map_or(String::new(), |query| format!("?{query}"));
+    let path = format!("/api/v1/{rest}{query}");
+    let (head, body) = request.into_parts();
+    if node == neighbours.own_name() {
+        // Build a new request: this one carries the outer route's path parameters.
+        let mut own = Request::new(body);
+        *own.method_mut() = head.method;
+        *own.headers_mut() = head.headers;
+        *own.uri_mut() = path.parse().map_err(|_| no_such_path(&path))?;
+        let routes = node_routes((*api).clone()).layer(Extension(caller));
+        let routes = TowerToHyperService::new(routes);
+        return Ok(hyper::service::Service::call(&routes, own).await.into_response());
+    }
+    let body = axum::body::to_bytes(body, REQUEST_BYTES_MAX)
+        .await
+        .map_err(|error| RefusedRequest(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
+    let content_type = head.headers.get(CONTENT_TYPE).cloned();
+    let answer = neighbours
+        .ask(&node, (head.method, &path), (content_type, body))
+        .await
+        .map_err(|error| RefusedRequest(status_for(&error), error.to_string()))?;
+    let mut response = Response::new(Body::from(answer.body));
+    *response.status_mut() = answer.status;
+    if let Some(content_type) = answer.content_type {
+        response.headers_mut().insert(CONTENT_TYPE, content_type);
+    }
+    Ok(response)
+}
+
+fn no_such_path(path: &str) -> RefusedRequest {
+    RefusedRequest(StatusCode::NOT_FOUND, format!("{path} is no path of this interface"))
+}
+
+fn status_for(error: &RemoteError) -> StatusCode {
+    match error {
+        RemoteError::UnknownNode { .. } => StatusCode::NOT_FOUND,
+        RemoteError::Unreachable { .. }
+        | RemoteError::Untrusted(_)
+        | RemoteError::Silent { .. } => StatusCode::BAD_GATEWAY,
+    }
+}
+
+async fn reload(State(api): State<Arc<Api>>) -> Result<StatusCode, RefusedRequest> {
+    reload_now(&api).await
+}
+
+/// Makes the daemon read the active modules again.
+pub(super) async fn reload_now(api: &Api) -> Result<StatusCode, RefusedRequest> {
+    let stopping =
+        || RefusedRequest(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping".to_owned());
+    let (reply, done) = oneshot::channel();
+    api.reload.send(reply).map_err(|_| stopping())?;
+    match done.await.map_err(|_| stopping())? {
+        Ok(()) => Ok(StatusCode::ACCEPTED),
+        Err(reason) => Err(RefusedRequest(StatusCode::CONFLICT, reason.to_string())),
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests;

@@ -1,0 +1,58 @@
+//! Sample states of nodes and modules, for tests.
+
+use havre_core::{
+    checks_record::ChecksStatus,
+    generation::Lineage,
+    ids::{LinkId, ModuleId, NodeId},
+    status::{ModuleStatus, NodeStatus, PeerStatus, Phase, State, StateReason},
+    time::Instant,
+};
+
+/// A node with modules of these names, all primary.
+pub fn node_status(modules: &[&str]) -> NodeStatus {
+    NodeStatus {
+        node: NodeId(0),
+        name: "node1".to_owned(),
+        modules: modules.iter().map(|name| module_status(name)).collect(),
+        witness: Some(true),
+        protocol: 1,
+        problems: Vec::new(),
+    }
+}
+
+/// A primary with its secondary.
+pub fn module_status(name: &str) -> ModuleStatus {
+    ModuleStatus {
+        module: ModuleId(1),
+        name: name.to_owned(),
+        state: State::Prim,
+        phase: Phase::Ready,
+        wait: None,
+        reason: StateReason::SecondarySynchronised,
+        since: Instant::from_millis(10_000),
+        up_to_date: true,
+        lineage: Lineage::blank(),
+        address_held: true,
+        application: true,
+        epoch: None,
+        right_until: None,
+        resync: None,
+        kept_aside: Vec::new(),
+        problem: None,
+        peers: vec![PeerStatus {
+            node: NodeId(1),
+            name: "node2".to_owned(),
+            alive: true,
+            state: Some((State::Second, Phase::Ready)),
+            generation: None,
+            links: vec![(LinkId(0), "default".to_owned(), true)],
+        }],
+        farm: None,
+        signature: 0xfeed,
+        starts: 1,
+        checks: ChecksStatus::default(),
+        orders: Vec::new(),
+        failed_script: None,
+        safeguards: None,
+    }
+}

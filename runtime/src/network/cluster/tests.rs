@@ -1,0 +1,263 @@
+//! Tests of making and joining clusters.
+
+use havre_core::{
+    ids::ModuleId,
+    wire::message::{ClaimVerdict, Message},
+};
+
+use super::*;
+use crate::network::seal::{Rejected, Sealer};
+
+const XML: &str = r#"<cluster><lans port="4800">
+  <lan name="default">
+    <node name="node1" addr="127.0.0.1"/>
+    <node name="node2" addr="127.0.0.2"/>
+  </lan>
+</lans><witness addr="127.0.0.3"/></cluster>"#;
+
+const NOW_MS: u64 = 1_800_000_000_000;
+
+fn new_cluster() -> NewCluster {
+    create(Path::new("cluster.xml"), XML, "node1", NOW_MS).expect("a good configuration")
+}
+
+#[test]
+fn a_bundle_makes_its_machine_the_member_it_names() {
+    let cluster = new_cluster();
+    let names: Vec<&str> = cluster.others.iter().map(|bundle| bundle.name.as_str()).collect();
+    assert_eq!(names, ["node2", "witness"]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("havre-node2.bundle");
+    write_private(&file, cluster.others[0].text().expose().as_bytes()).expect("writes");
+    let member = open_bundle(&file, Some("node2")).expect("the right bundle");
+    let state = dir.path().join("state");
+    member.install(&state, false).expect("installs");
+    member.install(&state, false).expect("installing again changes nothing");
+    let loaded = ClusterMembership::load(&state).expect("installed");
+    assert_eq!(loaded.bundle(), &cluster.others[0]);
+    assert_eq!((loaded.node(), loaded.name()), (NodeId(1), "node2"));
+    assert_eq!(loaded.cluster(), cluster.own.cluster());
+    assert!(loaded.stream_security().is_ok());
+}
+
+#[test]
+fn members_understand_each_others_datagrams() {
+    let cluster = new_cluster();
+    let sealer = |membership: &ClusterMembership| Sealer::new(membership.identity(), 1);
+    let mut members: Vec<_> = cluster
+        .others
+        .iter()
+        .map(|bundle| sealer(&ClusterMembership::of(bundle.clone()).expect("good")))
+        .collect();
+    members.push(sealer(&cluster.own));
+    let message =
+        Message::ClaimReply { module: ModuleId(1), nonce: 1, verdict: ClaimVerdict::Granted };
+    for from in 0..members.len() {
+        for to in 0..members.len() {
+            if from == to {
+                continue;
+            }
+            let (sender, receiver) = (members[from].identity().node, members[to].identity().node);
+            let datagram = members[from].seal(receiver, &message).expect("small");
+            assert_eq!(members[to].open(&datagram), Ok((sender, message.clone())));
+        }
+    }
+}
+
+#[test]
+fn a_member_does_not_become_another_clusters_member_by_accident() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    assert!(matches!(ClusterMembership::load(dir.path()), Err(ClusterError::NotMember(_))));
+    new_cluster().own.install(dir.path(), false).expect("installs");
+    let other = new_cluster().own;
+    let error = other.install(dir.path(), false).expect_err("a member already");
+    assert!(error.to_string().contains("--replace"), "{error}");
+    other.install(dir.path(), true).expect("replaces");
+    assert_eq!(ClusterMembership::load(dir.path()).expect("loads").cluster(), other.cluster());
+}
+
+#[test]
+fn wrong_names_and_wrong_bundles_are_explained() {
+    let error = create(Path::new("c.xml"), XML, "node3", NOW_MS).expect_err("no such node");
+    assert!(error.to_string().contains("node1, node2"), "{error}");
+    let error = create(Path::new("c.xml"), "<cluster/>", "node1", NOW_MS).expect_err("empty");
+    assert!(error.to_string().contains("c.xml:1"), "{error}");
+
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("b");
+    let text = new_cluster().others[0].text();
+    fs::write(&file, text.expose()).expect("writes");
+    let error = open_bundle(&file, Some("node1")).expect_err("node2's bundle");
+    assert!(error.to_string().contains("havre-node1.bundle"), "{error}");
+    fs::write(&file, &text.expose()[..200]).expect("writes");
+    let error = open_bundle(&file, None).expect_err("cut off");
+    assert!(error.to_string().contains("copy it again"), "{error}");
+}
+
+#[test]
+fn the_witness_does_not_get_the_nodes_key() {
+    let cluster = new_cluster();
+    let witness = &cluster.others[1];
+    assert_ne!(witness.key, cluster.own.bundle().key);
+    assert_eq!(witness.key, witness_key(&cluster.own.bundle().key));
+    assert!(ClusterMembership::of(witness.clone()).expect("good").identity().nodes_key.is_none());
+}
+
+#[test]
+fn secrets_of_a_membership_are_not_printed() {
+    let cluster = new_cluster();
+    let shown = format!("{cluster:?}");
+    assert!(!shown.contains("PRIVATE KEY"), "{shown}");
+}
+
+#[test]
+fn node_names_become_distinct_host_names() {
+    use authority::host_name;
+    assert_eq!(host_name("node-1"), "node-1");
+    let names = ["Node1", "node1", "nœud", "a b", "x--61", "a", "", "n.1", "-a", "1", "a.b"];
+    let hosts: std::collections::BTreeSet<String> = names.iter().map(|n| host_name(n)).collect();
+    assert_eq!(hosts.len(), names.len());
+    for host in hosts {
+        assert!(crate::network::transport::tls::server_name(&host).is_some(), "{host}");
+    }
+    assert!(crate::network::transport::tls::server_name(&"é".repeat(50)).is_some());
+}
+
+#[test]
+fn renewed_certificates_belong_to_the_same_cluster_and_end_later() {
+    let old = new_cluster();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    old.own.install(dir.path(), false).expect("installs");
+    let later = NOW_MS + 15 * 366 * 86_400_000;
+    let new = renew(&old.own, later).expect("randomness");
+    assert_eq!(new.own.cluster(), old.own.cluster());
+    assert_eq!(new.own.bundle().key, old.own.bundle().key, "heartbeats go on");
+    assert_ne!(new.own.bundle().authority, old.own.bundle().authority);
+    assert_eq!(new.others.len(), old.others.len());
+    assert_eq!(new.others[1].key, old.others[1].key, "the witness understands too");
+    let rest =
+        |it: &ClusterMembership| it.stream_security().expect("valid").own_rest(0).expect("ends");
+    assert!(rest(&new.own) - rest(&old.own) > 14 * 365 * 86_400);
+    new.own.install(dir.path(), false).expect("no --replace is needed");
+    let member = ClusterMembership::of(new.others[0].clone()).expect("good");
+    assert_eq!(member.name(), "node2");
+}
+
+/// Two nodes and the witness as they are installed: `own` first.
+struct Site {
+    dir: tempfile::TempDir,
+}
+
+impl Site {
+    fn new(made: &NewCluster) -> Self {
+        let site = Self { dir: tempfile::tempdir().expect("a temporary directory") };
+        site.join(0, &made.own);
+        made.others.iter().enumerate().for_each(|(index, bundle)| {
+            site.join(index + 1, &ClusterMembership::of(bundle.clone()).expect("good"));
+        });
+        site
+    }
+
+    fn state(&self, member: usize) -> PathBuf {
+        self.dir.path().join(member.to_string())
+    }
+
+    fn join(&self, member: usize, new: &ClusterMembership) {
+        new.install(&self.state(member), false).expect("installs");
+    }
+
+    fn sealers(&self) -> Vec<Sealer> {
+        let load = |member| ClusterMembership::load(&self.state(member)).expect("installed");
+        (0..3).map(|member| Sealer::new(load(member).identity(), 1)).collect()
+    }
+}
+
+fn word() -> Message {
+    let (module, verdict) = (ModuleId(1), ClaimVerdict::Granted);
+    Message::ClaimReply { module, nonce: 1, verdict }
+}
+
+/// Lets each pair exchange datagrams for six rounds, in which the witness only answers. Returns the
+/// pairs (sender, receiver) whose datagrams are still refused at the end.
+fn deaf(members: &mut [Sealer]) -> Vec<(usize, usize)> {
+    let nodes: Vec<NodeId> = members.iter().map(|member| member.identity().node).collect();
+    let pairs = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
+    let mut heard = [[0; 3]; 3];
+    for round in 1..=6 {
+        for (from, to) in pairs {
+            if nodes[from] != NodeId::WITNESS || heard[to][from] == round {
+                let datagram = members[from].seal(nodes[to], &word()).expect("small");
+                if members[to].open(&datagram).is_ok() {
+                    heard[from][to] = round;
+                }
+            }
+        }
+    }
+    // Every third question to a witness may be sealed with a key that it has not got yet.
+    pairs.into_iter().filter(|(from, to)| heard[*from][*to] < 5).collect()
+}
+
+#[test]
+fn members_understand_each_other_at_every_step_of_a_change_of_keys() {
+    let old = new_cluster();
+    let site = Site::new(&old);
+    let new = renew_keys(&old.own, NOW_MS + 1).expect("randomness");
+    assert_ne!(new.own.bundle().key, old.own.bundle().key);
+    let bundle = |index: usize| ClusterMembership::of(new.others[index].clone()).expect("good");
+    for (member, new) in [(0, new.own.clone()), (2, bundle(1)), (1, bundle(0))] {
+        site.join(member, &new);
+        site.join(member, &new);
+        assert_eq!(deaf(&mut site.sealers()), []);
+    }
+    let mut running = site.sealers();
+    for member in 0..3 {
+        assert_eq!(ClusterMembership::finish_change(&site.state(member)).ok(), Some(true));
+        std::thread::sleep(change::LOOK_PERIOD * 2);
+        deaf(&mut running);
+        assert_eq!(deaf(&mut running), []);
+        assert_eq!(deaf(&mut site.sealers()), []);
+    }
+    assert_eq!(ClusterMembership::finish_change(&site.state(0)).ok(), Some(false));
+    // A machine that got no new keys is shut out, by those that run and by those that start.
+    let lost = ClusterMembership::of(old.others[0].clone()).expect("good");
+    for mut member in running.into_iter().chain(site.sealers()) {
+        let to = member.identity().node;
+        if to != lost.node() {
+            let datagram = Sealer::new(lost.identity(), 9).seal(to, &word()).expect("small");
+            assert_eq!(member.open(&datagram), Err(Rejected::Seal));
+        }
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn a_slow_disk_holds_up_nobody_who_asks_whether_keys_change() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("membership.json");
+    // A pipe is read when somebody writes into it: until then, it is a disk that hangs.
+    let made = std::process::Command::new("mkfifo").arg(&file).status();
+    assert!(made.expect("runs").success());
+    let change = change::KeyChange::told_in(&file);
+    std::thread::sleep(change::LOOK_PERIOD);
+    let (answered, has_answered) = std::sync::mpsc::channel();
+    let disk = std::thread::spawn(move || {
+        let answered = has_answered.recv_timeout(std::time::Duration::from_secs(5)).is_ok();
+        std::fs::write(file, "").expect("writes");
+        answered
+    });
+    assert!(change.under_way());
+    // The receiver has gone if this comes too late.
+    let _ = answered.send(());
+    assert!(disk.join().expect("no panic"), "the answer waited for the disk");
+}
+
+#[test]
+fn certificates_do_not_tell_the_clusters_number() {
+    let made = new_cluster().own;
+    let number = hex::of_u64(made.cluster().0);
+    for pem in [&made.bundle().authority, &made.bundle().certificate] {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).expect("PEM");
+        let text = String::from_utf8_lossy(&pem.contents).into_owned();
+        assert!(!text.contains(&number), "{text}");
+    }
+}

@@ -1,0 +1,69 @@
+//! Warns that this node's certificate ends soon, because replication stops when it does.
+
+use std::{rc::Rc, sync::Weak, time::Duration};
+
+use havre_core::event::{Event, EventKind};
+
+use crate::{
+    events::{report::Reporter, time::unix_ms},
+    network::transport::tls::StreamSecurity,
+};
+
+/// Rest of a certificate's validity below which there is a warning, in seconds: half a year.
+const WARNING_S: i64 = 180 * 86_400;
+const PERIOD: Duration = Duration::from_secs(86_400);
+
+/// Checks the certificate of this node now and once a day, until the reporter is gone.
+pub(crate) async fn keep(security: Rc<StreamSecurity>, reporter: Weak<Reporter>) {
+    while let Some(reporter) = reporter.upgrade() {
+        let now_s = i64::try_from(unix_ms(std::time::SystemTime::now()) / 1_000);
+        if let Some(text) = warning(&security, now_s.unwrap_or(i64::MAX)) {
+            reporter.report(&Event { module: None, kind: EventKind::Failure(text) });
+        }
+        drop(reporter);
+        tokio::time::sleep(PERIOD).await;
+    }
+}
+
+/// The warning that is due at a time in seconds since 1970.
+fn warning(security: &StreamSecurity, now_s: i64) -> Option<String> {
+    let rest = security.own_rest(now_s).filter(|rest| *rest < WARNING_S)?;
+    let end = security.own_end();
+    if rest <= 0 {
+        return Some(format!(
+            "the certificate of this node has ended ({end}), and with it replication: set the \
+             clock if it is wrong, or run `havre cluster renew` on one node, `havre cluster join` \
+             with the new bundles on the others, and restart the daemons"
+        ));
+    }
+    Some(format!(
+        "the certificate of this node ends in {} days ({end}): run `havre cluster renew` on one \
+         node and `havre cluster join` with the new bundles on the others, or replication stops \
+         then",
+        rest / 86_400
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_certificate_is_told_half_a_year_before() {
+        let xml = "<cluster><lans><lan name=\"default\"><node name=\"node1\" addr=\"127.0.0.1\"/>\
+                   <node name=\"node2\" addr=\"127.0.0.2\"/></lan></lans></cluster>";
+        let now_s = 1_800_000_000;
+        let made = crate::network::cluster::create(Path::new("c"), xml, "node1", now_s * 1_000);
+        let security = made.expect("good").own.stream_security().expect("fresh");
+        let now_s = i64::try_from(now_s).expect("small");
+        let end = now_s + security.own_rest(now_s).expect("it has an end");
+        assert_eq!(warning(&security, now_s), None);
+        assert_eq!(warning(&security, end - WARNING_S), None);
+        let text = warning(&security, end - WARNING_S + 1).expect("said in time");
+        assert!(text.contains("ends in 179 days") && text.contains("cluster renew"), "{text}");
+        let text = warning(&security, end + 5).expect("said for ever");
+        assert!(text.contains("has ended") && text.contains("cluster renew"), "{text}");
+    }
+}

@@ -1,0 +1,378 @@
+//! What `cluster.xml` says of the networks, as addresses: those on which this node listens, and
+//! those of the other members.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
+
+use havre_core::{
+    config::cluster::ClusterConfig,
+    ids::{LinkId, NodeId},
+};
+
+use super::{
+    choice::{AddressChoice, ways},
+    literal, towards,
+};
+use crate::{
+    network::transport::names::{HostAddresses, HostNames},
+    node::net::{OwnAddresses, PROBE_LINK, Peers},
+};
+
+/// Checks in a row without an answer after which a member counts as silent.
+const SILENT_LOOKS: u32 = 2;
+
+/// How `cluster.xml` names a member on a network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Host {
+    Address(IpAddr),
+    Name(String),
+}
+
+impl Host {
+    fn of(text: &str) -> Self {
+        literal(text).map_or_else(|| Self::Name(text.to_owned()), Self::Address)
+    }
+
+    fn name(&self) -> Option<&str> {
+        match self {
+            Self::Address(_) => None,
+            Self::Name(name) => Some(name),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct LocalNetwork {
+    id: LinkId,
+    name: String,
+    port: u16,
+    /// This node; `None`: any address will do, as towards the witness.
+    own: Option<Host>,
+    members: Vec<Member>,
+}
+
+#[derive(Debug)]
+struct Member {
+    node: NodeId,
+    name: String,
+    host: Host,
+}
+
+/// The networks of a node.
+#[derive(Debug, Default)]
+pub(super) struct LocalNetworks {
+    node: NodeId,
+    lans: Vec<LocalNetwork>,
+    names: HostNames,
+    peers: Peers,
+    /// Checks without an answer since each member was last heard. Members never heard are not in
+    /// it.
+    heard: RefCell<BTreeMap<(NodeId, LinkId), u32>>,
+    /// Checks in which the witness has not answered.
+    unanswered: Cell<u32>,
+}
+
+/// What a check has found out.
+pub(super) struct AddressPlan {
+    /// Where each socket is to listen.
+    pub(super) locals: Vec<Option<SocketAddr>>,
+    /// What an administrator must repair.
+    pub(super) problems: Vec<String>,
+    pub(super) own: OwnAddresses,
+}
+
+impl LocalNetworks {
+    pub(super) fn new(config: &ClusterConfig, node: NodeId, names: HostNames) -> Self {
+        let mut lans = Vec::new();
+        for (id, lan) in (0u16..).map(LinkId).zip(&config.lans) {
+            let Some(own) = lan.nodes.iter().find(|member| member.node == node) else { continue };
+            let others = lan.nodes.iter().filter(|member| member.node != node);
+            let member = |member: &havre_core::config::cluster::LanNode| Member {
+                node: member.node,
+                name: config.name_of(member.node).to_owned(),
+                host: Host::of(&member.addr),
+            };
+            lans.push(LocalNetwork {
+                id,
+                name: lan.name.clone(),
+                port: config.port,
+                own: Some(Host::of(own.local_addr.as_ref().unwrap_or(&own.addr))),
+                members: others.map(member).collect(),
+            });
+        }
+        if let Some(witness) = &config.witness {
+            let (witness_is, host) = (NodeId::WITNESS, Host::of(&witness.addr));
+            let name = "the witness".to_owned();
+            let members = vec![Member { node: witness_is, name, host }];
+            let (id, name, port) = (LinkId::WITNESS, "of the witness".to_owned(), witness.port);
+            lans.push(LocalNetwork { id, name, port, own: None, members });
+        }
+        let peers = Peers::new();
+        config.node_ids().for_each(|node| peers.set_name(node, config.name_of(node)));
+        peers.set_name(NodeId::WITNESS, "the witness");
+        Self { node, lans, names, peers, ..Self::default() }
+    }
+
+    /// Every name that must be asked for.
+    pub(super) fn names(&self) -> Vec<&str> {
+        let own = self.lans.iter().filter_map(|lan| lan.own.as_ref());
+        let members = self.lans.iter().flat_map(|lan| &lan.members).map(|member| &member.host);
+        own.chain(members).filter_map(Host::name).collect()
+    }
+
+    pub(super) fn has_names(&self) -> bool {
+        !self.names().is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) const fn names_for_tests(&self) -> &HostNames {
+        &self.names
+    }
+
+    pub(super) const fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub(super) fn name_of(&self, link: LinkId) -> &str {
+        self.lans.iter().find(|lan| lan.id == link).map_or("?", |lan| &lan.name)
+    }
+
+    /// The network of each socket: one per family. The last two are those for probes.
+    pub(super) fn sockets(&self) -> impl Iterator<Item = LinkId> {
+        self.lans.iter().map(|lan| lan.id).chain([PROBE_LINK]).flat_map(|link| [link; 2])
+    }
+
+    /// Finds out where to listen, and where the members are. `present` says where the socket of
+    /// that number listens now, `has` whether this machine has an address.
+    pub(super) fn look(
+        &self,
+        present: &dyn Fn(usize) -> Option<IpAddr>,
+        has: &impl Fn(IpAddr) -> bool,
+    ) -> AddressPlan {
+        let own = self.configured_addresses(has);
+        let mut locals = vec![None; self.lans.len() * 2];
+        locals.extend([true, false].map(|is_v4| {
+            let is_needed = own.missing.iter().any(|missing| missing.is_ipv4() == is_v4);
+            let any = unspecified(is_v4);
+            (is_needed && has(any)).then_some(SocketAddr::new(any, 0))
+        }));
+        let mut wanted = AddressPlan { locals, problems: Vec::new(), own };
+        let fixed = self.lans.iter().filter_map(|lan| match lan.own {
+            Some(Host::Address(addr)) => Some(addr),
+            _ => None,
+        });
+        let mut taken: Vec<IpAddr> = fixed.collect();
+        for (index, lan) in self.in_order() {
+            let members: Vec<Vec<IpAddr>> =
+                lan.members.iter().map(|member| self.addresses(lan, member, &mut wanted)).collect();
+            let all: Vec<IpAddr> = members.concat();
+            let own = match &lan.own {
+                Some(Host::Address(addr)) => vec![*addr],
+                Some(Host::Name(name)) => {
+                    let present = [index * 2, index * 2 + 1].map(present);
+                    self.own_addresses((lan, name), present, (&all, &taken), (has, &mut wanted))
+                }
+                None => all.iter().map(|member| unspecified(member.is_ipv4())).collect(),
+            };
+            let port = if lan.own.is_some() { lan.port } else { 0 };
+            if lan.own.is_some() {
+                taken.extend(&own);
+                let places = own.iter().map(|addr| SocketAddr::new(*addr, port)).collect();
+                self.peers.place(self.node, lan.id, places);
+            }
+            for addr in &own {
+                let place = index * 2 + usize::from(addr.is_ipv6());
+                wanted.locals[place] = Some(SocketAddr::new(*addr, port));
+            }
+            for (member, addresses) in lan.members.iter().zip(members) {
+                let is_heard = lan.own.is_some() && self.is_heard(member.node, lan.id);
+                let addresses = match member.host {
+                    Host::Address(_) => addresses,
+                    Host::Name(_) => ways(&own, &addresses, is_heard),
+                };
+                let places = addresses.into_iter().map(|addr| SocketAddr::new(addr, lan.port));
+                self.peers.place(member.node, lan.id, places.collect());
+            }
+        }
+        wanted
+    }
+
+    /// Compares the addresses that `cluster.xml` gives this node with those of this machine.
+    fn configured_addresses(&self, has: &impl Fn(IpAddr) -> bool) -> OwnAddresses {
+        let mut own = OwnAddresses::default();
+        for lan in &self.lans {
+            let addresses: Vec<IpAddr> = match &lan.own {
+                None => continue,
+                Some(Host::Address(addr)) => vec![*addr],
+                Some(Host::Name(name)) => {
+                    let resolved = self.names.known(name).addresses.into_iter();
+                    resolved.filter(|addr| !addr.is_loopback()).collect()
+                }
+            };
+            own.is_unknown |= addresses.is_empty();
+            if !addresses.iter().any(|addr| has(*addr)) {
+                own.missing.extend(addresses.iter().map(|addr| SocketAddr::new(*addr, lan.port)));
+            }
+        }
+        own
+    }
+
+    /// The networks with their indices. Those where this node's own name has fewer addresses come
+    /// first, so that no other network takes their only one.
+    fn in_order(&self) -> Vec<(usize, &LocalNetwork)> {
+        let mut lans: Vec<(usize, &LocalNetwork)> = self.lans.iter().enumerate().collect();
+        lans.sort_by_key(|(_, lan)| match lan.own.as_ref().and_then(Host::name) {
+            Some(name) => self.names.known(name).addresses.len(),
+            None => 0,
+        });
+        lans
+    }
+
+    /// The addresses of a member. Its name is asked for again while it is silent.
+    fn addresses(
+        &self,
+        lan: &LocalNetwork,
+        member: &Member,
+        wanted: &mut AddressPlan,
+    ) -> Vec<IpAddr> {
+        let name = match &member.host {
+            Host::Address(addr) => return vec![*addr],
+            Host::Name(name) => name,
+        };
+        self.listen_to(member.node, lan.id);
+        let known = self.names.known(name);
+        if !self.is_heard(member.node, lan.id) || known.addresses.is_empty() {
+            self.names.ask(name);
+        }
+        let (loopback, others): (Vec<IpAddr>, Vec<IpAddr>) =
+            known.addresses.iter().copied().partition(IpAddr::is_loopback);
+        if others.is_empty() && member.node == NodeId::WITNESS {
+            if loopback.is_empty() && known.asked {
+                wanted.problems.push(unknown(&member.name, name, known.error.as_deref()));
+            }
+            // The witness may run on this machine, for a trial.
+            return loopback;
+        }
+        if member.node == NodeId::WITNESS {
+            return self.one_witness(others);
+        }
+        if others.is_empty() && known.asked && !self.is_heard(member.node, lan.id) {
+            wanted.problems.push(match loopback.first() {
+                Some(addr) => format!(
+                    "network {}: the name \"{name}\" of {} leads to {addr}, which is always this \
+                     machine itself: correct /etc/hosts, or write the IP address in cluster.xml",
+                    lan.name, member.name
+                ),
+                None => unknown(&member.name, name, known.error.as_deref()),
+            });
+        }
+        others
+    }
+
+    /// Notes whether a member has answered since the last check.
+    fn listen_to(&self, node: NodeId, link: LinkId) {
+        let answered = self.peers.was_heard(node, link);
+        let mut heard = self.heard.borrow_mut();
+        match answered {
+            Some(true) => drop(heard.insert((node, link), 0)),
+            Some(false) => {
+                heard.entry((node, link)).and_modify(|looks| *looks = looks.saturating_add(1));
+                if node == NodeId::WITNESS {
+                    self.unanswered.set(self.unanswered.get().wrapping_add(1));
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn is_heard(&self, node: NodeId, link: LinkId) -> bool {
+        let heard = self.heard.borrow();
+        heard.get(&(node, link)).is_some_and(|looks| *looks < SILENT_LOOKS)
+    }
+
+    /// One address of the witness, the same on all nodes as long as it answers: if its name
+    /// resolves to two machines, they must not both grant the right to run.
+    fn one_witness(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+        // A node without IPv6 must not spend its turns on addresses that it cannot reach.
+        if addresses.len() > 1 && addresses.iter().any(|addr| towards(*addr).is_some()) {
+            addresses.retain(|addr| towards(*addr).is_some());
+        }
+        addresses.sort_unstable();
+        let turn = usize::try_from(self.unanswered.get() / SILENT_LOOKS).unwrap_or(0);
+        let chosen = addresses.get(turn % addresses.len().max(1)).copied();
+        chosen.into_iter().collect()
+    }
+
+    /// Where this node listens on a network on which it is known by a name: at most one address of
+    /// each family.
+    fn own_addresses(
+        &self,
+        (lan, name): (&LocalNetwork, &str),
+        present: [Option<IpAddr>; 2],
+        (members, taken): (&[IpAddr], &[IpAddr]),
+        (has, wanted): (&impl Fn(IpAddr) -> bool, &mut AddressPlan),
+    ) -> Vec<IpAddr> {
+        let known = self.names.known(name);
+        let choice = |present| AddressChoice { named: &known.addresses, members, present, taken };
+        // The unspecified address is the last resort below: anything else is better.
+        let present = present.map(|own| own.filter(|own| !own.is_unspecified()));
+        let by_name = [(true, present[0]), (false, present[1])];
+        let found: Vec<IpAddr> = by_name
+            .into_iter()
+            .filter_map(|(is_v4, present)| choice(present).make(is_v4, has))
+            .collect();
+        let is_heard = |member: &Member| self.is_heard(member.node, lan.id);
+        let by_name = found.iter().any(|own| known.addresses.contains(own));
+        if !by_name {
+            self.names.ask(name);
+        }
+        if !found.is_empty() {
+            return found;
+        }
+        // The name gives no usable address: take the one from which this machine reaches the
+        // members. That is also where they hear this node.
+        let heard = lan.members.iter().flat_map(|member| self.peers.on(member.node, lan.id));
+        let reached = members.iter().copied().chain(heard.map(|address| address.ip()));
+        let own = reached.filter_map(towards).filter(|own| choice(None).is_free(*own)).min();
+        if own.is_some() {
+            return own.into_iter().collect();
+        }
+        if known.asked && !lan.members.iter().any(is_heard) {
+            wanted.problems.push(astray(lan, name, &known));
+        }
+        // No member's address is known either, but the members may know this node: listen on every
+        // address. With several networks that is impossible, because they share the port.
+        let is_alone = self.lans.iter().filter(|lan| lan.own.is_some()).count() == 1;
+        is_alone.then(|| unspecified(true)).into_iter().collect()
+    }
+}
+
+/// The problem that this node's own name leads to no address that it has.
+fn astray(lan: &LocalNetwork, name: &str, known: &HostAddresses) -> String {
+    let addresses: Vec<String> = known.addresses.iter().map(IpAddr::to_string).collect();
+    let leads = match &known.error {
+        _ if !addresses.is_empty() => format!("leads to {}", addresses.join(", ")),
+        Some(error) => format!("has no address ({error})"),
+        None => "has no address".to_owned(),
+    };
+    format!(
+        "network {}: this node's own name \"{name}\" {leads}, and no network card has that: repair \
+         name resolution, or write the IP address in cluster.xml",
+        lan.name
+    )
+}
+
+fn unknown(member: &str, name: &str, error: Option<&str>) -> String {
+    format!(
+        "cannot find the address of \"{name}\" ({}), by which cluster.xml knows {member}: use an \
+         IP address there, or repair name resolution",
+        error.unwrap_or("no address")
+    )
+}
+
+fn unspecified(is_v4: bool) -> IpAddr {
+    if is_v4 { [0; 4].into() } else { [0; 16].into() }
+}

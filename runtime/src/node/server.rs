@@ -1,0 +1,367 @@
+//! A real server under one agent: binds records, guard and data paths, and the scripts, virtual
+//! addresses and probes of a [`ServerSystem`].
+//!
+//! Orders that may take time run on threads of the runtime's blocking pool; removing an address
+//! runs at once on the agent's own thread, because it is the first act of self-fencing and takes
+//! about a millisecond.
+
+mod system;
+
+use std::{
+    cell::RefCell, collections::BTreeMap, io, net::IpAddr, path::PathBuf, process::Command, rc::Rc,
+    sync::Arc, time::Duration,
+};
+
+use anyhow::{Context, anyhow};
+use havre_core::{
+    config::module::ServiceMode,
+    effect::{
+        AddressRequest, Outcome, Record, SavedState, ScriptCall, ScriptEnd, StorageProbe,
+        VolumeRequest,
+    },
+    event::{Event, EventKind},
+    filter::FilterRequest,
+    ids::{CheckerId, ModuleId},
+    probe::{Finding, Probe},
+    status::{StorageTarget, VirtualIp},
+    time::Instant,
+};
+use tokio::task::spawn_blocking;
+
+pub use self::system::ServerSystem;
+use crate::{
+    events::report::Reporter,
+    node::{daemon::DaemonContext, os::Os},
+    packages::InstalledModule,
+    system::{
+        filter::FilterReader,
+        guard::{Deadlines, Guard},
+        probe::{Probes, SystemProbes},
+        script::{ScriptLineSink, ScriptPlace, ScriptRunner},
+        storage::{DiskProbe, PROBE_FILE},
+        store::ModuleRecords,
+        vip::{
+            AddressPermission, AddressSet, DuplicateDetection, VipSettings, add_all, remove_all,
+        },
+    },
+    volume::path::{DataPath, DataPathOpener},
+};
+
+/// Pause before the clock is read again if the kernel sets no timer.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// What one module has on this node.
+struct ModuleResources<S: ServerSystem, V> {
+    /// `None`: no `<user>`, so no script runs.
+    scripts: RefCell<Option<Arc<S::Scripts>>>,
+    addresses: Arc<S::Addresses>,
+    volume: Option<V>,
+    mode: ServiceMode,
+}
+
+/// A real server under one agent.
+pub struct ServerOs<S: ServerSystem, V> {
+    state_dir: PathBuf,
+    records: ModuleRecords,
+    modules: RefCell<BTreeMap<ModuleId, Rc<ModuleResources<S, V>>>>,
+    open: DataPathOpener<V>,
+    reporter: Arc<Reporter>,
+    guard: RefCell<Guard>,
+    probes: Probes<S::Probes>,
+    system: S,
+}
+
+impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
+    /// Starts `guard`, which is this program, and prepares the modules of a node.
+    ///
+    /// # Errors
+    /// A directory cannot be made, or the kernel refuses a process, a thread or a descriptor.
+    pub fn start(
+        context: DaemonContext,
+        guard: Command,
+        open: DataPathOpener<V>,
+    ) -> anyhow::Result<Self> {
+        const UNPREPARED: &str = "the modules cannot be prepared";
+        let guard = Guard::start(guard, &context.state_dir, context.incarnation.0, S::CLOCK)
+            .context("the guard cannot be started")?;
+        let os = Self {
+            system: S::start(&context).context(UNPREPARED)?,
+            state_dir: context.state_dir,
+            records: context.records,
+            modules: RefCell::default(),
+            open,
+            reporter: context.reporter,
+            guard: RefCell::new(guard),
+            probes: Probes::new(context.inbox, context.neighbours),
+        };
+        for module in context.modules.values() {
+            let named = |error| anyhow!("module {}: {error}", module.name);
+            os.take_in(module).map_err(named).context(UNPREPARED)?;
+        }
+        Ok(os)
+    }
+
+    /// Prepares what a module needs on this node.
+    fn take_in(&self, module: &InstalledModule) -> Result<(), String> {
+        let volume = (self.open)(module)?;
+        let scripts = RefCell::new(self.scripts_of(module).map_err(|error| error.to_string())?);
+        let (written, id) = (self.guard.borrow().written(), module.id);
+        let allowed = AddressPermission::new(move || written.allows(id, S::CLOCK));
+        let addresses = Arc::new(self.system.addresses(VipSettings::of(&module.config), allowed));
+        self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
+        let leaves = Rc::new(ModuleResources {
+            scripts,
+            addresses,
+            volume,
+            mode: module.config.service.mode,
+        });
+        self.modules.borrow_mut().insert(module.id, leaves);
+        Ok(())
+    }
+
+    fn leaves(&self, module: ModuleId) -> Option<Rc<ModuleResources<S, V>>> {
+        self.modules.borrow().get(&module).cloned()
+    }
+
+    fn scripts_of(&self, module: &InstalledModule) -> io::Result<Option<Arc<S::Scripts>>> {
+        let Some(place) = ScriptPlace::of(&self.state_dir, module) else { return Ok(None) };
+        let (reporter, id) = (Arc::clone(&self.reporter), module.id);
+        let sink = ScriptLineSink::new(move |script, line| {
+            reporter.script_line(id, &format!("{script}: {line}"))
+        });
+        self.system.scripts(place, sink).map(Arc::new).map(Some)
+    }
+
+    fn scripts(&self, module: ModuleId) -> Option<Arc<S::Scripts>> {
+        self.leaves(module).and_then(|leaves| leaves.scripts.borrow().clone())
+    }
+
+    /// Makes the guard read again which modules there are.
+    async fn tell_guard(&self) -> Result<(), String> {
+        let pipes = self.guard.borrow().pipes();
+        on_a_thread(move || pipes.read_modules()).await.map_err(|error| format!("guard: {error}"))
+    }
+
+    /// Modules whose application, address and mounts an earlier run left in place, and until when
+    /// its guard lets each go on. The guard stops watching the others, which are then cleaned up.
+    fn running(&self) -> Deadlines {
+        let mut guard = self.guard.borrow_mut();
+        let now = S::CLOCK();
+        let stands = |(module, until): &(&ModuleId, &Instant)| {
+            let leaves = self.leaves(**module);
+            **until > now
+                && leaves.is_some_and(|l| l.volume.as_ref().is_none_or(V::mounts_outlived))
+        };
+        let running: Deadlines =
+            guard.told().iter().filter(stands).map(|(id, until)| (*id, *until)).collect();
+        let others = guard.told().keys().filter(|id| !running.contains_key(id));
+        let others: Vec<_> = others.map(|id| (*id, None)).collect();
+        if let Err(error) = guard.tell(&others) {
+            self.complain(format!("the guard cannot be told that modules end: {error}"));
+        }
+        running
+    }
+
+    fn complain(&self, text: String) {
+        self.notify(&Event { module: None, kind: EventKind::Failure(text) });
+    }
+}
+
+/// Runs `work` on another thread and returns its result; a panic there goes on here.
+pub async fn on_a_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(work).await {
+        Ok(value) => value,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // Only a runtime that shuts down cancels, and then nobody waits for the result.
+            Err(_) => std::future::pending().await,
+        },
+    }
+}
+
+fn outcome(result: Result<(), String>) -> Outcome {
+    match result {
+        Ok(()) => Outcome::Done,
+        Err(error) => Outcome::Failed(error),
+    }
+}
+
+fn unknown(module: ModuleId) -> Outcome {
+    Outcome::Failed(format!("{module} is not installed on this node: restart the daemon"))
+}
+
+impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
+    fn now(&self) -> Instant {
+        S::CLOCK()
+    }
+
+    async fn sleep_until(&self, deadline: Instant) {
+        if let Err(error) = self.system.sleep_until(deadline).await {
+            self.complain(format!("the kernel sets no timer: {error}"));
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    async fn load(&self) -> Result<SavedState, String> {
+        let (mut saved, complaints) = self.records.load().map_err(|error| error.to_string())?;
+        complaints.into_iter().for_each(|text| self.complain(text));
+        saved.running = self.running();
+        Ok(saved)
+    }
+
+    async fn persist(&self, record: Record) -> Outcome {
+        let records = self.records.clone();
+        outcome(on_a_thread(move || records.save(&record).map_err(|e| e.to_string())).await)
+    }
+
+    async fn run_script(&self, module: ModuleId, call: ScriptCall) -> ScriptEnd {
+        match self.scripts(module) {
+            Some(scripts) => on_a_thread(move || scripts.run(&call)).await,
+            None => ScriptEnd::Absent,
+        }
+    }
+
+    async fn kill_scripts(&self, module: ModuleId) -> Outcome {
+        let Some(scripts) = self.scripts(module) else { return Outcome::Done };
+        // The peer starts its services next. Those of a module that does not serve are not Havre's.
+        let is_primary = self.guard.borrow().told().contains_key(&module)
+            && self.leaves(module).is_some_and(|leaves| leaves.mode != ServiceMode::Farm);
+        let starter = Arc::clone(&scripts);
+        let services = is_primary.then(|| spawn_blocking(move || starter.kill_services()));
+        let killed = on_a_thread(move || scripts.kill()).await;
+        if let Some(services) = services {
+            let _ = services.await;
+        }
+        outcome(killed.map(drop).map_err(|error| error.to_string()))
+    }
+
+    async fn address(&self, module: ModuleId, request: AddressRequest) -> Outcome {
+        let Some(leaves) = self.leaves(module) else { return unknown(module) };
+        let addresses = Arc::clone(&leaves.addresses);
+        let look = match &request {
+            AddressRequest::Take(_) => DuplicateDetection::Quick,
+            _ => DuplicateDetection::Thorough,
+        };
+        match request {
+            AddressRequest::Add(all) | AddressRequest::Take(all) => {
+                // The order is noted on this thread, so that a removal that comes next finds it
+                // even if the work has not begun.
+                let order = |vip: VirtualIp| {
+                    let order = addresses.order(vip.addr);
+                    (vip, order)
+                };
+                let all: Vec<_> = all.into_iter().map(order).collect();
+                outcome(on_a_thread(move || add_all(&*addresses, &all, look)).await)
+            }
+            AddressRequest::Remove(all) => outcome(remove_all(&*addresses, &all)),
+            AddressRequest::Announce(all) => {
+                all.iter().for_each(|vip| addresses.announce(vip.addr));
+                Outcome::Done
+            }
+            AddressRequest::Look(all) => {
+                let look = move || {
+                    all.iter().try_for_each(|vip| addresses.look(vip).map_err(|e| e.to_string()))
+                };
+                outcome(on_a_thread(look).await)
+            }
+        }
+    }
+
+    async fn filter(&self, module: ModuleId, request: FilterRequest) -> Outcome {
+        let addresses = self.leaves(module).map(|leaves| Arc::clone(&leaves.addresses));
+        outcome(self.system.filter(module, request, addresses.as_deref()).await)
+    }
+
+    async fn ping(&self, targets: Vec<IpAddr>, limit: Duration) -> bool {
+        on_a_thread(move || S::Probes::ping(&targets, limit)).await
+    }
+
+    async fn probe(
+        &self,
+        module: ModuleId,
+        checker: CheckerId,
+        what: Probe,
+        limit: Option<Duration>,
+    ) -> Finding {
+        self.probes.ask((module, checker), what, limit).await
+    }
+
+    fn watch(&self, module: ModuleId, checker: CheckerId, what: Probe) {
+        self.probes.watch((module, checker), what);
+    }
+
+    fn unwatch(&self, module: ModuleId, checker: CheckerId) {
+        self.probes.unwatch((module, checker));
+    }
+
+    fn reboot(&self, module: ModuleId) {
+        if let Err(error) = S::reboot() {
+            self.complain(format!("{module} cannot reboot this machine: {error}"));
+        }
+    }
+
+    async fn volume(&self, module: ModuleId, request: VolumeRequest) -> Outcome {
+        if let VolumeRequest::Probe(StorageProbe { target: StorageTarget::StateDisk, max_age }) =
+            request
+        {
+            let (path, records) = (self.state_dir.join(PROBE_FILE), self.records.clone());
+            let probe = move || match (DiskProbe { module, max_age }).at(&path) {
+                Outcome::Done => outcome(records.prove(module).map_err(|error| error.to_string())),
+                failed => failed,
+            };
+            return on_a_thread(probe).await;
+        }
+        let Some(leaves) = self.leaves(module) else { return unknown(module) };
+        match &leaves.volume {
+            Some(volume) => volume.order(request).await,
+            None => Outcome::Done,
+        }
+    }
+
+    fn guard(&self, changes: &[(ModuleId, Option<Instant>)]) {
+        if let Err(error) = self.guard.borrow_mut().tell(changes) {
+            // What stands in its file is older, so it acts too early rather than too late.
+            self.complain(format!("the guard cannot be told how long it may wait: {error}"));
+        }
+        self.system.guarded(self.guard.borrow().told());
+    }
+
+    async fn make_files(&self, module: &InstalledModule) {
+        let (state_dir, module, make) = (self.state_dir.clone(), module.clone(), S::make_files);
+        on_a_thread(move || make(&state_dir, &module)).await;
+    }
+
+    async fn install(&self, module: &InstalledModule) -> Result<(), String> {
+        self.tell_guard().await?;
+        self.take_in(module)
+    }
+
+    async fn remove(&self, module: ModuleId) {
+        self.probes.place(module, None);
+        // Closed here, so that a successor of the same number can use the same ports.
+        let removed = self.modules.borrow_mut().remove(&module);
+        if let Some(volume) = removed.and_then(Rc::into_inner).and_then(|it| it.volume) {
+            volume.end().await;
+        }
+        if let Err(error) = self.tell_guard().await {
+            self.complain(error);
+        }
+    }
+
+    fn configure(&self, module: &InstalledModule) {
+        let Some(leaves) = self.leaves(module.id) else { return };
+        self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
+        match self.scripts_of(module) {
+            Ok(scripts) => *leaves.scripts.borrow_mut() = scripts,
+            Err(error) => self.complain(format!("scripts go on with what they were told: {error}")),
+        }
+    }
+
+    fn filters(&self) -> FilterReader {
+        self.system.filters()
+    }
+
+    fn notify(&self, event: &Event) {
+        self.reporter.report(event);
+    }
+}

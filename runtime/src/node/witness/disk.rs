@@ -1,0 +1,209 @@
+//! The witness on a real machine: the clusters that it serves, and its records on disk.
+//!
+//! `STATE/witness/clusters/ID.json` are the installed bundles, `STATE/witness/records` the
+//! records, one per module of a cluster.
+
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    fs, io,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use havre_core::{
+    config::cluster::ClusterConfig,
+    effect::WitnessRecord,
+    ids::{ClusterId, ModuleId, NodeId},
+    time::Instant,
+};
+use tracing::error;
+
+use super::{WitnessKey, WitnessOs};
+use crate::{
+    network::{
+        cluster::{ClusterError, ClusterMembership, change},
+        transport::{names::HostNames, udp::literal},
+    },
+    system::store::{Store, StoreError, create_private_dir, hand_over, write_private},
+};
+
+const TRIAL_PERIOD: Duration = Duration::from_secs(60);
+/// Age of an unfinished write from which the disk counts as hanging.
+const WRITE_LIMIT: Duration = Duration::from_secs(10);
+
+/// A witness's records on disk, and the machine's boot clock.
+pub struct DiskWitness<C> {
+    store: Store,
+    clock: C,
+    can_record: Cell<bool>,
+    configs: BTreeMap<ClusterId, ClusterConfig>,
+    names: HostNames,
+}
+
+impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
+    /// Opens the records of a state directory.
+    ///
+    /// # Errors
+    /// The directory cannot be created or synced.
+    pub fn open(state_dir: &Path, clock: C) -> Result<Self, StoreError> {
+        let store = Store::open(state_dir.join("witness").join("records"))?;
+        store.settle()?;
+        // Whoever starts the witness reports bundles that cannot be read.
+        let served = clusters(state_dir).unwrap_or_default();
+        let configs = served.iter().map(|own| (own.cluster(), own.config().clone())).collect();
+        let names = HostNames::default();
+        Ok(Self { store, clock, can_record: Cell::new(true), configs, names })
+    }
+
+    /// Writes now and then, for ever: else a failed disk would show only at the next takeover.
+    pub async fn keep_trying(&self) {
+        loop {
+            self.write("trial".to_owned(), Vec::new()).await;
+            tokio::time::sleep(TRIAL_PERIOD).await;
+        }
+    }
+
+    async fn write(&self, name: String, content: Vec<u8>) -> bool {
+        let store = self.store.clone();
+        let mut writing = tokio::task::spawn_blocking(move || store.write(&name, &content));
+        let written = match tokio::time::timeout(WRITE_LIMIT, &mut writing).await {
+            Ok(written) => written,
+            Err(_) => {
+                error!("the witness's disk does not answer, so no node can take over: repair that");
+                self.can_record.set(false);
+                writing.await
+            }
+        };
+        if let Ok(Err(reason)) = &written {
+            error!(%reason, "the witness cannot write, so no node can take over: repair that");
+        }
+        self.can_record.set(matches!(written, Ok(Ok(()))));
+        self.can_record.get()
+    }
+}
+
+impl<C: Fn() -> Instant + 'static> WitnessOs for DiskWitness<C> {
+    fn now(&self) -> Instant {
+        (self.clock)()
+    }
+
+    async fn load(&self) -> Result<BTreeMap<WitnessKey, WitnessRecord>, String> {
+        read_all(&self.store).map_err(|error| error.to_string())
+    }
+
+    async fn persist(&self, key: WitnessKey, record: WitnessRecord) -> bool {
+        let json = serde_json::to_vec_pretty(&record).expect("records are plain values");
+        self.write(name_of(key), json).await
+    }
+
+    fn can_record(&self) -> bool {
+        self.can_record.get()
+    }
+
+    fn is_configured(&self, cluster: ClusterId, node: NodeId, address: IpAddr) -> bool {
+        let lans = self.configs.get(&cluster).into_iter().flat_map(|config| &config.lans);
+        let hosts = lans.flat_map(|lan| &lan.nodes).filter(|member| member.node == node);
+        let hosts: Vec<&str> = hosts.map(|member| member.addr.as_str()).collect();
+        let is_there = |host: &&str| match literal(host) {
+            Some(configured) => configured == address,
+            None => self.names.known(host).addresses.contains(&address),
+        };
+        let found = hosts.iter().any(is_there);
+        if !found {
+            // The lookups run on other threads, and their answers count for later datagrams.
+            let names = hosts.iter().filter(|host| literal(host).is_none());
+            names.for_each(|name| self.names.ask(name));
+        }
+        found
+    }
+
+    fn name_of(&self, cluster: ClusterId, node: NodeId) -> String {
+        let name = self.configs.get(&cluster).and_then(|c| c.nodes.get(usize::from(node.0)));
+        name.cloned().unwrap_or_else(|| node.to_string())
+    }
+}
+
+fn name_of((cluster, module): WitnessKey) -> String {
+    format!("{:016x}-{}", cluster.0, module.0)
+}
+
+fn key_of(name: &str) -> Option<WitnessKey> {
+    let (cluster, module) = name.split_once('-')?;
+    let cluster = u64::from_str_radix(cluster, 16).ok()?;
+    Some((ClusterId(cluster), ModuleId(module.parse().ok()?)))
+}
+
+fn read_all(store: &Store) -> Result<BTreeMap<WitnessKey, WitnessRecord>, StoreError> {
+    let mut records = BTreeMap::new();
+    for name in store.names()? {
+        let Some(key) = key_of(&name) else { continue };
+        let Some(bytes) = store.read(&name)? else { continue };
+        let damaged = || StoreError::Damaged(PathBuf::from(format!("witness/records/{name}")));
+        records.insert(key, serde_json::from_slice(&bytes).map_err(|_| damaged())?);
+    }
+    Ok(records)
+}
+
+/// Makes this machine the witness of one more cluster.
+///
+/// # Errors
+/// The disk fails.
+pub fn install(state_dir: &Path, membership: &ClusterMembership) -> Result<PathBuf, ClusterError> {
+    let dir = clusters_in(state_dir);
+    let path = dir.join(format!("{:016x}.json", membership.cluster().0));
+    let failed = |source| ClusterError::Io { path: path.clone(), source };
+    create_private_dir(&dir).map_err(failed)?;
+    let text = membership.following(&path, false).text();
+    write_private(&path, text.expose().as_bytes()).map_err(failed)?;
+    Ok(path)
+}
+
+/// Ends a change of keys for every cluster that this machine serves: it does not accept the old
+/// keys any more. A running witness notices within seconds. Returns how many clusters changed.
+///
+/// # Errors
+/// The disk fails.
+pub fn finish_change(state_dir: &Path) -> Result<usize, ClusterError> {
+    let mut changed = 0;
+    for path in bundles(state_dir)? {
+        if change::finish(&path)? {
+            changed += 1;
+            hand_over(state_dir, &path).map_err(|source| ClusterError::Io { path, source })?;
+        }
+    }
+    Ok(changed)
+}
+
+/// The clusters of which this machine is the witness.
+///
+/// # Errors
+/// An installed bundle cannot be read.
+pub fn clusters(state_dir: &Path) -> Result<Vec<ClusterMembership>, ClusterError> {
+    bundles(state_dir)?.iter().map(|path| ClusterMembership::read(path)).collect()
+}
+
+/// The clusters of a machine that is a witness and no node; `None` on any other.
+pub fn clusters_of_mere_witness(state_dir: &Path) -> Option<Vec<ClusterMembership>> {
+    let clusters = clusters(state_dir).ok().filter(|clusters| !clusters.is_empty())?;
+    matches!(ClusterMembership::load(state_dir), Err(ClusterError::NotMember(_)))
+        .then_some(clusters)
+}
+
+fn bundles(state_dir: &Path) -> Result<Vec<PathBuf>, ClusterError> {
+    let dir = clusters_in(state_dir);
+    let entries = match fs::read_dir(&dir) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(source) => return Err(ClusterError::Io { path: dir, source }),
+    };
+    let mut paths: Vec<PathBuf> = entries.filter_map(|e| e.ok().map(|e| e.path())).collect();
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
+    paths.sort();
+    Ok(paths)
+}
+
+fn clusters_in(state_dir: &Path) -> PathBuf {
+    state_dir.join("witness").join("clusters")
+}

@@ -1,0 +1,91 @@
+//! The limits of virtual disks: their number, their port, and settings that only files can have.
+
+use std::path::Path;
+
+use havre_core::config::{
+    error::{Diagnostic, Severity},
+    module::{DirectWrites, ModuleConfig, ReplicatedKind},
+};
+
+use super::{ModuleSurroundings, finding};
+use crate::{
+    node::daemon::CONSOLE_PORT_DEFAULT, system::host::HostSystem, volume::block::DISKS_MAX,
+};
+
+pub(super) fn check(
+    source: (&Path, &str),
+    config: &ModuleConfig,
+    around: &ModuleSurroundings<'_>,
+) -> Vec<Diagnostic> {
+    let Some(rfs) = &config.rfs else { return Vec::new() };
+    let mut found = shared_ports(source, config, around);
+    let mut tell = |severity, word: &str, message: &str, remedy: &str| {
+        found.push(finding(source, word, severity, message.to_owned(), remedy));
+    };
+    if !has_disks(config, around.system) {
+        if rfs.disk.port.is_some() {
+            let message = "iscsiport has no effect: directories on Linux are no virtual disks";
+            tell(Severity::Notice, "iscsiport", message, "remove it, or add type=\"block\"");
+        }
+        return found;
+    }
+    if let Some(surplus) = rfs.directories.get(DISKS_MAX) {
+        let message = format!("each <replicated> is a virtual disk: at most {DISKS_MAX} a module");
+        let remedy = "replicate the directory around them, or make two modules";
+        tell(Severity::Error, &surplus.dir.to_string_lossy(), &message, remedy);
+    }
+    let all = || rfs.directories.iter();
+    if all().any(|one| !one.excluded_paths.is_empty() || !one.excluded_names.is_empty()) {
+        let message = "<notreplicated> has no effect: a virtual disk is replicated as a whole";
+        let remedy = "keep files that must differ between the nodes elsewhere";
+        tell(Severity::Notice, "<notreplicated", message, remedy);
+    }
+    if all().any(|one| one.direct == DirectWrites::Parallel) {
+        let message = "directwrites has no effect: a virtual disk takes writes in parallel anyway";
+        tell(Severity::Notice, "directwrites", message, "it can be removed");
+    }
+    if rfs.disk.kind == ReplicatedKind::Block && all().any(|one| !one.to_check.is_empty()) {
+        let message = "<tocheck> has no effect: Havre does not look into a whole disk";
+        tell(Severity::Notice, "<tocheck", message, "it can be removed");
+    }
+    found
+}
+
+fn has_disks(config: &ModuleConfig, system: HostSystem) -> bool {
+    let kind = config.rfs.as_ref().map(|rfs| rfs.disk.kind);
+    kind.is_some_and(|kind| kind == ReplicatedKind::Block || system == HostSystem::Windows)
+}
+
+/// The clashes in which a port for iSCSI takes part; the parser knows the others.
+fn shared_ports(
+    source: (&Path, &str),
+    config: &ModuleConfig,
+    ModuleSurroundings { system, neighbours, .. }: &ModuleSurroundings<'_>,
+) -> Vec<Diagnostic> {
+    let data_port = config.data_port(neighbours.id);
+    let (mut portals, mut ports) = (Vec::new(), neighbours.ports.clone());
+    ports.push((CONSOLE_PORT_DEFAULT, "console".to_owned()));
+    ports.push((data_port, "replication of this module".to_owned()));
+    for other in &neighbours.others {
+        let (its, name) = (other.config, other.name);
+        if its.rfs.is_none() || !its.members.iter().any(|node| config.members.contains(node)) {
+            continue;
+        }
+        ports.push((its.data_port(other.id), format!("replication of module {name}")));
+        if has_disks(its, *system) {
+            portals.push((its.iscsi_port(other.id), format!("virtual disks of module {name}")));
+        }
+    }
+    let clash = |attribute: &str, port: u16, taken: &[(u16, String)]| {
+        let (_, purpose) = taken.iter().find(|(other, _)| *other == port)?;
+        let message = format!("{attribute} {port} of <rfs> is taken: {purpose}");
+        let remedy = format!("write {attribute}=\"...\" with a free one");
+        Some(finding(source, "<rfs", Severity::Error, message, &remedy))
+    };
+    let mut found = Vec::from_iter(clash("port", data_port, &portals));
+    if has_disks(config, *system) {
+        ports.extend(portals);
+        found.extend(clash("iscsiport", config.iscsi_port(neighbours.id), &ports));
+    }
+    found
+}

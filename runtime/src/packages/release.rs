@@ -1,0 +1,59 @@
+//! Modules that were made for a later Havre.
+//!
+//! A module says what it needs in a macro, because every release can read one:
+//! `<macro name="NEEDS_HAVRE" value="0.3"/>`.
+
+use std::path::Path;
+
+use havre_core::config::error::{ConfigErrors, Diagnostic, Severity};
+
+use super::{fill, fit::finding};
+
+const MACRO: &str = "NEEDS_HAVRE";
+const OWN: &str = env!("CARGO_PKG_VERSION");
+/// How the parser words an element and an attribute that it does not know.
+const UNKNOWN_NAMES: [&str; 2] = ["> is not known inside <", "> has no attribute "];
+
+/// Has `parse` read a configuration unless it needs a later release, and says so where that may be
+/// the cause of its errors.
+pub fn parsed<T>(
+    (file, text): (&Path, &str),
+    parse: impl FnOnce() -> Result<T, ConfigErrors>,
+) -> Result<T, ConfigErrors> {
+    if let Some((message, remedy)) = unmet_need(text) {
+        let found = finding((file, text), MACRO, Severity::Error, message, remedy);
+        return Err(ConfigErrors(vec![found]));
+    }
+    parse().map_err(|ConfigErrors(mut found)| {
+        let hint = found.iter().find(|one| may_be_new(one)).map(|one| Diagnostic {
+            severity: Severity::Notice,
+            message: format!("this name is unknown to Havre {OWN}"),
+            remedy: "if the module was made for a later one, update Havre on all nodes".to_owned(),
+            ..one.clone()
+        });
+        found.extend(hint);
+        ConfigErrors(found)
+    })
+}
+
+fn may_be_new(found: &Diagnostic) -> bool {
+    let misspelt = found.remedy.starts_with("did you mean");
+    !misspelt && UNKNOWN_NAMES.iter().any(|words| found.message.contains(words))
+}
+
+fn unmet_need(text: &str) -> Option<(String, &'static str)> {
+    let (_, place) = fill::macros(text).into_iter().find(|(name, _)| name == MACRO)?;
+    let needed = text[place].trim();
+    match numbers(needed) {
+        None => Some((format!("{MACRO} is no version"), "write it like 0.2 or 1.4.1")),
+        later if later > numbers(OWN) => Some((
+            format!("the module needs Havre {needed} or later, and this is {OWN}"),
+            "update Havre on all nodes first, or take the module that was made for this release",
+        )),
+        Some(_) => None,
+    }
+}
+
+fn numbers(version: &str) -> Option<Vec<u32>> {
+    version.split('-').next()?.split('.').map(|number| number.parse().ok()).collect()
+}

@@ -1,0 +1,202 @@
+//! The images of a module, opened for a role: which copy they are, and their marks as one set.
+
+use std::{io, path::Path};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use havre_core::{
+    generation::{Generation, Origin},
+    replication::{intent::MarkId, label::CopyIdentity},
+};
+use havre_replication::blocks::{BlockDisks, BlockGeometry, DiskShape, mark_of, place_of};
+
+use super::{
+    BlockSettings, DISKS_MAX, DiskExtent, DiskImage,
+    image::MarkedPart,
+    label::{ImageNotes, ImageUse, foreign_in_words},
+    quarantine::{self, ImageQuarantine},
+};
+use crate::system::store::Store;
+
+/// What lies at the place of an image.
+struct FoundImage {
+    image: Option<DiskImage>,
+    /// Why it is not the copy that this node's record tells of.
+    foreign: Option<String>,
+}
+
+pub(super) struct ModuleDisks {
+    images: Vec<DiskImage>,
+    notes: ImageNotes,
+}
+
+impl ModuleDisks {
+    /// `Some`: the images can be used, and are another copy than the record tells of.
+    pub(super) fn look(settings: &BlockSettings) -> Result<Option<String>> {
+        let disks = Self::none(settings)?;
+        let mut foreign = Vec::new();
+        for path in &settings.images {
+            foreign.extend(disks.find(settings, path)?.foreign);
+        }
+        Ok((!foreign.is_empty()).then(|| foreign.join("; ")))
+    }
+
+    pub(super) fn to_serve(settings: &BlockSettings, generation: Generation) -> Result<Self> {
+        let mut disks = Self::none(settings)?;
+        for path in &settings.images {
+            let FoundImage { image, foreign } = disks.find(settings, path)?;
+            let Some(image) = image.filter(|image| image.size() > 0) else {
+                bail!("there is no disk in {} yet: {}", path.display(), settings.how_to_make());
+            };
+            match foreign {
+                Some(text) if generation.origin != Origin::Forced => bail!(text),
+                foreign => disks.add(image, foreign)?,
+            }
+        }
+        disks.notes.own_marks_begin()?;
+        quarantine::end_duty(&settings.notes);
+        Ok(disks)
+    }
+
+    /// An image that is missing is made; its size comes from the source.
+    pub(super) fn to_follow(
+        settings: &BlockSettings,
+        generation: Generation,
+        aside: Option<Generation>,
+    ) -> Result<Self> {
+        let mut disks = Self::none(settings)?;
+        let quarantine = ImageQuarantine::new(settings, generation, aside);
+        let mut due = Vec::new();
+        for path in &settings.images {
+            due.extend(disks.holds_unreplicated(settings, path, &quarantine)?.then_some(path));
+        }
+        quarantine.carry_out(&due)?;
+        for path in &settings.images {
+            let place = || path.display().to_string();
+            let FoundImage { image, foreign } = disks.find(settings, path)?;
+            let image = image.map_or_else(|| DiskImage::create(settings.system.open, path, 0), Ok);
+            disks.add(image.with_context(place)?, foreign)?;
+        }
+        Ok(disks)
+    }
+
+    /// Whether a resync could destroy data in this image that the primary never had.
+    fn holds_unreplicated(
+        &self,
+        settings: &BlockSettings,
+        path: &Path,
+        quarantine: &ImageQuarantine,
+    ) -> Result<bool> {
+        // In these cases even a damaged image is kept.
+        if self.notes.was_left_out(path)? || quarantine.is_due(path, false) {
+            return Ok(path.try_exists()?);
+        }
+        let FoundImage { image, foreign } = self.find(settings, path)?;
+        let Some(image) = image.filter(|image| image.size() > 0) else { return Ok(false) };
+        let marked = image.marked();
+        // An image that never had a peer is not overwritten: `take_shape` refuses the primary's.
+        let is_apart = marked.contains(&None)
+            && self.notes.judge(path, Some(&image))? == CopyIdentity::Unlabelled;
+        let has_changes = !marked.is_empty() && !is_apart && self.notes.has_own_marks();
+        Ok(foreign.is_some() || quarantine.is_due(path, has_changes))
+    }
+
+    fn none(settings: &BlockSettings) -> Result<Self> {
+        ensure!(settings.images.len() <= DISKS_MAX, "a module has at most {DISKS_MAX} disks");
+        let notes = ImageNotes(Store::open(&settings.notes)?);
+        notes.leave_out_others(&settings.images)?;
+        Ok(Self { images: Vec::new(), notes })
+    }
+
+    fn find(&self, settings: &BlockSettings, path: &Path) -> Result<FoundImage> {
+        let place = path.display();
+        let image = match DiskImage::open(settings.system.open, path) {
+            Ok(image) => Some(image),
+            Err(error) => match error.kind() {
+                io::ErrorKind::NotFound => None,
+                io::ErrorKind::ResourceBusy => bail!("{place} is in use: end the other program"),
+                io::ErrorKind::InvalidData => {
+                    bail!("{place}: {error}; move it away, and this node gets the other's disk")
+                }
+                _ => bail!("{place}: {error}"),
+            },
+        };
+        let mut foreign = foreign_in_words(path, self.notes.judge(path, image.as_ref())?);
+        if self.notes.was_left_out(path)? {
+            let text = "was left out of the module for a time: either node's may be the newer";
+            foreign = image.as_ref().map(|_| format!("{place} {text}"));
+        }
+        ensure!(
+            foreign.is_none() || path.parent().is_some_and(Path::is_dir),
+            "{place} is gone with its folder: mount its file system, or make the folder anew"
+        );
+        Ok(FoundImage { image, foreign })
+    }
+
+    fn add(&mut self, image: DiskImage, foreign: Option<String>) -> Result<()> {
+        let labelled = foreign.map_or(Ok(()), |_| image.relabel());
+        let labelled = labelled.and_then(|()| self.notes.renew(&image, ImageUse::InUse));
+        labelled.with_context(|| image.path().display().to_string())?;
+        self.images.push(image);
+        Ok(())
+    }
+
+    pub(super) fn images(&self) -> &[DiskImage] {
+        &self.images
+    }
+
+    pub(super) fn image(&self, disk: u8) -> &DiskImage {
+        &self.images[usize::from(disk)]
+    }
+
+    pub(super) fn check_in_place(&self) -> io::Result<()> {
+        self.images.iter().try_for_each(DiskImage::check_in_place)
+    }
+
+    pub(super) fn renew_labels(&self, state: ImageUse) -> io::Result<()> {
+        // A new label would make a foreign image pass for this one.
+        self.check_in_place()?;
+        self.images.iter().try_for_each(|image| self.notes.renew(image, state))
+    }
+
+    pub(super) fn marks_handed_over(&self) {
+        self.notes.marks_handed_over();
+    }
+
+    pub(super) fn mark(&self, marks: &[MarkId]) -> io::Result<()> {
+        self.images.iter().zip(0..).try_for_each(|(image, disk)| image.mark(parts(marks, disk)))
+    }
+
+    pub(super) fn unmark(&self, marks: &[MarkId]) -> io::Result<()> {
+        self.images.iter().zip(0..).try_for_each(|(image, disk)| image.unmark(parts(marks, disk)))
+    }
+}
+
+impl BlockDisks for ModuleDisks {
+    fn geometry(&self) -> BlockGeometry {
+        BlockGeometry::SERVER
+    }
+
+    fn shape(&self, disk: u8) -> Option<DiskShape> {
+        self.images.get(usize::from(disk)).map(DiskImage::shape)
+    }
+
+    fn is_hole(&self, extent: DiskExtent) -> bool {
+        self.image(extent.disk).is_hole(extent)
+    }
+
+    fn marks(&self) -> Vec<MarkId> {
+        let of_disk = |(image, disk): (&DiskImage, u8)| {
+            let mark =
+                move |part: MarkedPart| part.map_or(MarkId::EVERYTHING, |at| mark_of(disk, at));
+            image.marked().into_iter().map(mark)
+        };
+        self.images.iter().zip(0..).flat_map(of_disk).collect()
+    }
+}
+
+fn parts(marks: &[MarkId], disk: u8) -> impl Iterator<Item = MarkedPart> {
+    marks.iter().filter_map(move |mark| match place_of(*mark) {
+        _ if *mark == MarkId::EVERYTHING => Some(None),
+        (its, region) => (its == disk).then_some(Some(region)),
+    })
+}

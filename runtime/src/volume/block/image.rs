@@ -1,0 +1,342 @@
+//! The file of one virtual disk: label, marks, and the disk's bytes.
+//!
+//! ```text
+//! 0      "havre-disk 1\n\0\0\0", size, origin, copy, edition (u64 LE), BLAKE3 of those 48 bytes
+//! 4 KiB  one bit for the whole disk, then one for each region, lowest bit first; 0: marked
+//! 1 MiB  the disk
+//! ```
+//! The label lies in one sector, and each bit stands for itself, so a torn write does no harm.
+//! A sector that was lost reads as marked. The header has no holes, so a full disk can be marked.
+
+use std::{
+    fs, io,
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use havre_core::replication::{label::CopyLabel, source::ENUMERATE_MAX};
+use havre_replication::blocks::{DiskShape, REGION_BYTES};
+
+use super::{BLOCK_BYTES, BlockBuffer, DiskExtent, ImageFile, ImageOpener};
+use crate::{network::cluster::random, system::store};
+
+pub const HEADER_BYTES: u64 = 1 << 20;
+pub const DISK_BYTES_MAX: u64 = 16 << 40;
+const MAGIC: &[u8; 16] = b"havre-disk 1\n\0\0\0";
+const LABEL_BYTES: usize = 48;
+const MARKS_AT: u64 = BLOCK_BYTES as u64;
+const MARKS_BYTES: usize = (DISK_BYTES_MAX / REGION_BYTES / 8) as usize + BLOCK_BYTES;
+
+/// A region, or `None` for the whole disk.
+pub(super) type MarkedPart = Option<u64>;
+
+pub struct DiskImage {
+    path: PathBuf,
+    file: Box<dyn ImageFile>,
+    size: AtomicU64,
+    origin: AtomicU64,
+    /// The system reports the loss of its cache to one flush only. Held during a flush, so that
+    /// another cannot succeed before that report is noted.
+    flush_failed: Mutex<bool>,
+    label: Mutex<(CopyLabel, BlockBuffer)>,
+    marks: Mutex<BlockBuffer>,
+}
+
+impl DiskImage {
+    /// Makes the image of a disk of zeros, all marked. A power cut leaves it whole or absent.
+    pub fn create(open: ImageOpener, path: &Path, size: u64) -> io::Result<Self> {
+        let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        store::create_private_dir(folder)?;
+        let draft = path.with_extension("new");
+        store::write_private(&draft, &[])?;
+        let made = Self::format(open, &draft, size).and_then(|()| match path.try_exists()? {
+            true => Err(io::ErrorKind::AlreadyExists.into()),
+            false => fs::rename(&draft, path),
+        });
+        made.inspect_err(|_| drop(fs::remove_file(&draft)))?;
+        folder.ancestors().take(2).try_for_each(store::sync_dir)?;
+        Self::open(open, path)
+    }
+
+    fn format(open: ImageOpener, path: &Path, size: u64) -> io::Result<()> {
+        let image = Self::blank(path, open(path)?);
+        image.file.extend_to(HEADER_BYTES)?;
+        image.file.write(&lock(&image.marks), MARKS_AT)?;
+        image.origin.store(drawn()?, Ordering::SeqCst);
+        image.grow(size)?;
+        image.relabel()
+    }
+
+    fn blank(path: &Path, file: Box<dyn ImageFile>) -> Self {
+        Self {
+            path: path.to_owned(),
+            file,
+            size: AtomicU64::new(0),
+            origin: AtomicU64::new(0),
+            flush_failed: Mutex::new(false),
+            label: Mutex::new((CopyLabel { copy: 0, edition: 0 }, BlockBuffer::new(BLOCK_BYTES))),
+            marks: Mutex::new(BlockBuffer::new(MARKS_BYTES)),
+        }
+    }
+
+    /// [`io::ErrorKind::InvalidData`]: the file is no image, or only the beginning of one.
+    pub fn open(open: ImageOpener, path: &Path) -> io::Result<Self> {
+        let image = Self::blank(path, open(path)?);
+        let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
+        let foreign = || invalid("it is no disk image of Havre, or its header is damaged");
+        let present = image.file.bytes()?.checked_sub(HEADER_BYTES).ok_or_else(foreign)?;
+        let size = {
+            let (label, block) = &mut *lock(&image.label);
+            image.file.read(block, 0)?;
+            let [size, origin, copy, edition] = numbers_of(block).ok_or_else(foreign)?;
+            image.origin.store(origin, Ordering::SeqCst);
+            *label = CopyLabel { copy, edition };
+            size
+        };
+        if size > present.min(DISK_BYTES_MAX) {
+            return Err(invalid(&format!("it is cut short, to {present} of {size} bytes")));
+        }
+        image.size.store(size, Ordering::SeqCst);
+        image.file.read(&mut lock(&image.marks), MARKS_AT)?;
+        // What a killed daemon wrote was read like anything else, and may not be durable yet.
+        image.flush()?;
+        Ok(image)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Of the disk, in bytes; 0 in a secondary's image that has not met its primary yet.
+    pub fn size(&self) -> u64 {
+        self.size.load(Ordering::SeqCst)
+    }
+
+    /// Makes the disk larger, and marks its end: comparing that tells the peer the new size.
+    pub fn enlarge(&self, size: u64) -> io::Result<()> {
+        self.mark([Some(size.clamp(1, DISK_BYTES_MAX).div_ceil(REGION_BYTES) - 1)])?;
+        self.grow(size)
+    }
+
+    pub(super) fn shape(&self) -> DiskShape {
+        DiskShape { size: self.size(), origin: self.origin.load(Ordering::SeqCst) }
+    }
+
+    /// Prepares to be a copy of the primary's disk, unless that would destroy another or cut it.
+    pub(super) fn take_shape(&self, primary: DiskShape) -> io::Result<()> {
+        if self.size() == 0 {
+            self.origin.store(primary.origin, Ordering::SeqCst);
+        }
+        let [here, there] = [self.size(), primary.size].map(|bytes| bytes.div_ceil(1 << 20));
+        if self.shape().origin != primary.origin {
+            return Err(io::Error::other(
+                "the primary's disk was made apart from this one, which is not overwritten: move \
+                 away the image that you do not want",
+            ));
+        }
+        if self.size() > primary.size {
+            return Err(io::Error::other(format!(
+                "its disk has {here} MiB and the primary's {there} MiB, and a disk is never cut: \
+                 move this image away, or run `havre volume grow --size {here}M` on the primary"
+            )));
+        }
+        self.grow(primary.size)
+    }
+
+    /// Does nothing if the disk has that size already, or more.
+    fn grow(&self, size: u64) -> io::Result<()> {
+        let (label, block) = &mut *lock(&self.label);
+        if size > DISK_BYTES_MAX || !size.is_multiple_of(BLOCK_BYTES as u64) {
+            return Err(io::Error::other(format!("a disk cannot have {size} bytes")));
+        }
+        if size > self.size() {
+            self.file.extend_to(HEADER_BYTES + size).map_err(|error| match error.kind() {
+                io::ErrorKind::FileTooLarge => {
+                    io::Error::other("no file there can be that large: choose a smaller --size")
+                }
+                _ => error,
+            })?;
+            self.flush()?;
+            self.write_label(block, size, *label)?;
+            self.size.store(size, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    pub(super) fn label(&self) -> CopyLabel {
+        lock(&self.label).0
+    }
+
+    pub(super) fn identity(&self) -> io::Result<u64> {
+        self.file.identity()
+    }
+
+    /// Makes it another copy, of which nothing is known.
+    pub(super) fn relabel(&self) -> io::Result<()> {
+        self.mark([None])?;
+        lock(&self.label).0.copy = drawn()?;
+        self.next_edition().map(drop)
+    }
+
+    /// Fails if somebody has removed the file, or copied another over it.
+    pub(super) fn check_in_place(&self) -> io::Result<()> {
+        let (label, block) = &mut *lock(&self.label);
+        self.file.read(block, 0)?;
+        let is_ours = numbers_of(block).is_some_and(|all| all[2..] == [label.copy, label.edition]);
+        if is_ours && self.file.is_at(&self.path) {
+            return Ok(());
+        }
+        let place = self.path.display();
+        Err(io::Error::other(format!("{place} was removed or replaced while it was in use")))
+    }
+
+    pub(super) fn next_edition(&self) -> io::Result<CopyLabel> {
+        let (label, block) = &mut *lock(&self.label);
+        let next = CopyLabel { edition: label.edition + 1, ..*label };
+        self.write_label(block, self.size(), next)?;
+        *label = next;
+        Ok(next)
+    }
+
+    fn write_label(&self, block: &mut [u8], size: u64, label: CopyLabel) -> io::Result<()> {
+        let numbers = [size, self.shape().origin, label.copy, label.edition].map(u64::to_le_bytes);
+        let (text, rest) = block.split_at_mut(LABEL_BYTES);
+        text[..MAGIC.len()].copy_from_slice(MAGIC);
+        text[MAGIC.len()..].copy_from_slice(numbers.as_flattened());
+        rest[..blake3::OUT_LEN].copy_from_slice(blake3::hash(text).as_bytes());
+        self.file.write(block, 0)?;
+        self.flush()
+    }
+
+    pub(super) fn marked(&self) -> Vec<MarkedPart> {
+        let bitmap: &[u8] = &lock(&self.marks);
+        let bits = 0..=self.size().div_ceil(REGION_BYTES);
+        let marked = bits.filter(|bit| bitmap[*bit as usize / 8] & 1 << (bit % 8) == 0);
+        marked.map(|bit| bit.checked_sub(1)).collect()
+    }
+
+    /// Durable when it returns.
+    pub(super) fn mark(&self, parts: impl IntoIterator<Item = MarkedPart>) -> io::Result<()> {
+        if self.change_marks(parts, |byte, bit| byte & !bit)? { self.flush() } else { Ok(()) }
+    }
+
+    /// Durable with the next flush.
+    pub(super) fn unmark(&self, parts: impl IntoIterator<Item = MarkedPart>) -> io::Result<()> {
+        self.change_marks(parts, |byte, bit| byte | bit).map(drop)
+    }
+
+    /// Returns whether there were any.
+    fn change_marks(
+        &self,
+        parts: impl IntoIterator<Item = MarkedPart>,
+        change: fn(u8, u8) -> u8,
+    ) -> io::Result<bool> {
+        let mut bitmap = lock(&self.marks);
+        let mut changed = [false; MARKS_BYTES / BLOCK_BYTES];
+        for part in parts {
+            let bit = part.map_or(0, |region| region as usize + 1);
+            bitmap[bit / 8] = change(bitmap[bit / 8], 1 << (bit % 8));
+            changed[bit / 8 / BLOCK_BYTES] = true;
+        }
+        for (index, block) in bitmap.chunks(BLOCK_BYTES).enumerate() {
+            if changed[index] {
+                self.file.write(block, MARKS_AT + (index * BLOCK_BYTES) as u64)?;
+            }
+        }
+        Ok(changed.contains(&true))
+    }
+
+    pub(super) fn read(&self, extent: DiskExtent, buffer: &mut [u8]) -> io::Result<()> {
+        self.file.read(&mut buffer[..extent.len as usize], self.position(extent)?)
+    }
+
+    pub(super) fn write(&self, extent: DiskExtent, buffer: &[u8]) -> io::Result<()> {
+        self.file.write(&buffer[..extent.len as usize], self.position(extent)?)
+    }
+
+    pub(super) fn zero(&self, extent: DiskExtent, scratch: &mut [u8]) -> io::Result<()> {
+        let (start, len) = (self.position(extent)?, extent.len as usize);
+        match self.file.punch(start, len as u64) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => scratch.fill(0),
+            done => return done,
+        }
+        (0..len).step_by(scratch.len()).try_for_each(|done| {
+            self.file.write(&scratch[..scratch.len().min(len - done)], start + done as u64)
+        })
+    }
+
+    pub(super) fn is_hole(&self, extent: DiskExtent) -> bool {
+        self.position(extent).is_ok_and(|start| self.file.is_hole(start, extent.len.into()))
+    }
+
+    /// The first [`ENUMERATE_MAX`] regions from `first` on that may hold data.
+    pub(super) fn regions_with_data(&self, first: u64) -> Vec<u64> {
+        let mut found = Vec::new();
+        self.find_data(first..self.size().div_ceil(REGION_BYTES), &mut found);
+        found
+    }
+
+    /// From `offset` up to the result there is only a hole.
+    pub(super) fn next_data(&self, offset: u64) -> u64 {
+        let (mut end, mut step) = (offset, REGION_BYTES);
+        while step >= REGION_BYTES && end < self.size() {
+            let len = step.min(self.size() - end);
+            if self.file.is_hole(HEADER_BYTES + end, len) {
+                (end, step) = (end + len, step * 2);
+            } else {
+                step /= 2;
+            }
+        }
+        if end < self.size() { end } else { u64::MAX }
+    }
+
+    fn find_data(&self, Range { start, end }: Range<u64>, found: &mut Vec<u64>) {
+        if start >= end || found.len() == ENUMERATE_MAX {
+            return;
+        }
+        let len = (end * REGION_BYTES).min(self.size()) - start * REGION_BYTES;
+        match start.midpoint(end) {
+            _ if self.file.is_hole(HEADER_BYTES + start * REGION_BYTES, len) => {}
+            middle if middle == start => found.push(start),
+            middle => {
+                self.find_data(start..middle, found);
+                self.find_data(middle..end, found);
+            }
+        }
+    }
+
+    pub(super) fn flush(&self) -> io::Result<()> {
+        let mut failed = lock(&self.flush_failed);
+        self.file.flush().inspect_err(|_| *failed = true)?;
+        match *failed {
+            true => Err(io::Error::other("an earlier flush failed: check the drive")),
+            false => Ok(()),
+        }
+    }
+
+    fn position(&self, extent: DiskExtent) -> io::Result<u64> {
+        if extent.end() > self.size() {
+            return Err(io::Error::other("a change lies beyond the end of this disk"));
+        }
+        Ok(HEADER_BYTES + extent.offset)
+    }
+}
+
+fn drawn() -> io::Result<u64> {
+    Ok(u64::from_le_bytes(random().map_err(io::Error::other)?) | 1)
+}
+
+/// Size, origin, copy and edition of a label that is whole.
+fn numbers_of(block: &[u8]) -> Option<[u64; 4]> {
+    let (text, rest) = block.split_at(LABEL_BYTES);
+    let numbers: [[u8; 8]; 4] = text.strip_prefix(MAGIC)?.as_chunks().0.try_into().ok()?;
+    rest.starts_with(blake3::hash(text).as_bytes()).then(|| numbers.map(u64::from_le_bytes))
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().expect("no thread of a volume panics")
+}

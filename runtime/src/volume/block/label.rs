@@ -1,0 +1,168 @@
+//! This node's notes of the labels of its images, by which a replaced or restored image is
+//! recognised. The rules are those of `havre_core::replication::label`.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use havre_core::replication::label::{CopyIdentity, CopyLabel, FoundLabel, NotedLabel, standing};
+use serde::{Deserialize, Serialize};
+
+use super::DiskImage;
+use crate::system::store::Store;
+
+const PREFIX: &str = "image-";
+/// This record exists while the marks in the images are the primary's, and not this node's own.
+const FOLLOWER: &str = "marks-of-primary";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ImageUse {
+    InUse,
+    /// It may be moved to another disk.
+    AtRest,
+    /// The module ran without it, so the record says nothing about how new it is.
+    LeftOut,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ImageNote {
+    copy: u64,
+    edition: u64,
+    file: u64,
+    state: ImageUse,
+    mount: Option<PathBuf>,
+}
+
+pub(super) struct ImageNotes(pub(super) Store);
+
+impl ImageNotes {
+    pub(super) fn judge(&self, path: &Path, image: Option<&DiskImage>) -> io::Result<CopyIdentity> {
+        let note = self.read(&name_of(path))?;
+        if let (None, Some(ImageNote { mount: Some(mount), .. })) = (image, &note)
+            && mount_point(path).is_some_and(|now| now != *mount && mount.starts_with(now))
+        {
+            let (place, mount) = (path.display(), mount.display());
+            return Err(io::Error::other(format!(
+                "{place} was on {mount}: mount that file system"
+            )));
+        }
+        let noted = note.as_ref().map(|&ImageNote { copy, edition, state, .. }| NotedLabel {
+            label: CopyLabel { copy, edition },
+            at_rest: state == ImageUse::AtRest,
+        });
+        let in_place = image.map(DiskImage::identity).transpose()? == note.map(|note| note.file);
+        Ok(standing(noted, image.map(|image| FoundLabel { label: image.label(), in_place })))
+    }
+
+    pub(super) fn has_own_marks(&self) -> bool {
+        !matches!(self.0.read(FOLLOWER), Ok(Some(_)))
+    }
+
+    /// The source holds this node's marks, and later ones are the source's.
+    pub(super) fn marks_handed_over(&self) {
+        if self.has_own_marks()
+            && let Err(error) = self.0.write(FOLLOWER, &[])
+        {
+            tracing::warn!(%error, "a forced primary may quarantine these images needlessly");
+        }
+    }
+
+    /// This node is about to change its images itself.
+    pub(super) fn own_marks_begin(&self) -> io::Result<()> {
+        match self.0.read(FOLLOWER) {
+            Ok(None) => Ok(()),
+            // A record that cannot be read now may be readable when a quarantine is decided.
+            _ => self.0.remove(FOLLOWER).map_err(io::Error::other),
+        }
+    }
+
+    fn read(&self, name: &str) -> io::Result<Option<ImageNote>> {
+        let text = self.0.read(name).map_err(io::Error::other)?;
+        Ok(text.map(|text| serde_json::from_slice(&text)).transpose()?)
+    }
+
+    pub(super) fn was_left_out(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.read(&name_of(path))?.is_some_and(|note| note.state == ImageUse::LeftOut))
+    }
+
+    /// Notes that the module runs without any other image that it once had.
+    pub(super) fn leave_out_others(&self, paths: &[PathBuf]) -> io::Result<()> {
+        for name in self.0.names().map_err(io::Error::other)? {
+            if name.starts_with(PREFIX)
+                && !paths.iter().any(|path| name_of(path) == name)
+                && let Some(note) = self.read(&name)?.filter(|it| it.state != ImageUse::LeftOut)
+            {
+                let note = serde_json::to_vec(&ImageNote { state: ImageUse::LeftOut, ..note })?;
+                self.0.write(&name, &note).map_err(io::Error::other)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the next edition of the label, then its note. Only the image's failure is an error:
+    /// an older note does no harm, and a takeover must not fail for a full system disk.
+    pub(super) fn renew(&self, image: &DiskImage, state: ImageUse) -> io::Result<()> {
+        let CopyLabel { copy, edition } = image.next_edition()?;
+        let note = serde_json::to_vec(&ImageNote {
+            copy,
+            edition,
+            file: image.identity()?,
+            state,
+            mount: mount_point(image.path()),
+        })?;
+        if let Err(error) = self.0.write(&name_of(image.path()), &note) {
+            tracing::warn!(%error, "an image that is put back from a backup may go unnoticed");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(unix)]
+fn mount_point(path: &Path) -> Option<PathBuf> {
+    let device = |at: &Path| at.metadata().ok().map(|it| std::os::unix::fs::MetadataExt::dev(&it));
+    let folder = path.parent()?.canonicalize().ok()?;
+    folder.ancestors().take_while(|at| device(at) == device(&folder)).last().map(Path::to_owned)
+}
+
+/// A drive that is missing takes the folder with it.
+#[cfg(windows)]
+fn mount_point(_: &Path) -> Option<PathBuf> {
+    None
+}
+
+fn name_of(path: &Path) -> String {
+    format!("{PREFIX}{}", &blake3::hash(path.as_os_str().as_encoded_bytes()).to_hex()[..16])
+}
+
+/// `None`: it is the copy that this node's record tells of.
+pub(super) fn foreign_in_words(path: &Path, identity: CopyIdentity) -> Option<String> {
+    let what = match identity {
+        CopyIdentity::Known | CopyIdentity::Unlabelled => return None,
+        CopyIdentity::Other => "is another image than the one that was here last",
+        CopyIdentity::Older => "is older than what was here last: was it put back from a backup?",
+        CopyIdentity::Moved => "was copied while it was in use",
+        CopyIdentity::Missing => "is gone",
+    };
+    Some(format!("{} {what}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_become_this_nodes_own_even_if_the_note_of_their_owner_cannot_be_read() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let notes = ImageNotes(Store::open(folder.path()).expect("opens"));
+        notes.marks_handed_over();
+        let path = folder.path().join(format!("{FOLLOWER}.record"));
+        let whole = std::fs::read(&path).expect("it was written");
+        std::fs::write(&path, "a bad read").expect("writes");
+        notes.own_marks_begin().expect("the note is removed");
+        if path.exists() {
+            std::fs::write(&path, whole).expect("writes");
+        }
+        assert!(notes.has_own_marks());
+    }
+}

@@ -1,0 +1,174 @@
+//! Quarantines the image of a virtual disk before a resync overwrites data that Havre did not
+//! replicate. Single blocks are of little use, so the whole image is renamed. Only the regions
+//! in which a verification has found a difference are saved singly.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Result, bail};
+use havre_core::{
+    generation::Generation,
+    replication::quarantine::{CopyReplacement, CopySize},
+    status::KeptAside,
+};
+
+use super::BlockSettings;
+use crate::{
+    system::store,
+    volume::{
+        quarantine::{QuarantineConsent, QuarantineDuty, QuarantineQuestion, QuarantineRecords},
+        verification::known_results,
+    },
+};
+
+/// The folder beside an image that holds the quarantine folders.
+const DIVERGED: &str = "diverged";
+
+/// The quarantine before one attempt at a resync.
+pub(super) struct ImageQuarantine {
+    records: QuarantineRecords,
+    module: String,
+    name: String,
+    /// This node gives up a history of its own: there was a split brain.
+    is_split: bool,
+    /// It is an initial sync or the primary was forced, and no earlier attempt has dealt with that.
+    is_forced: bool,
+    /// A verification has found more differences than it lists, and no attempt has dealt with that.
+    is_damaged: bool,
+}
+
+impl ImageQuarantine {
+    pub(super) fn new(
+        settings: &BlockSettings,
+        generation: Generation,
+        keep_aside: Option<Generation>,
+    ) -> Self {
+        let records = QuarantineRecords::at(&settings.notes);
+        let is_resumed = records.duty().ok().flatten().is_some_and(|duty| duty.covers_history);
+        Self {
+            records,
+            module: settings.name.clone(),
+            name: keep_aside.unwrap_or(generation).to_string(),
+            is_split: keep_aside.is_some_and(|given_up| given_up != generation),
+            is_forced: keep_aside == Some(generation) && !is_resumed,
+            is_damaged: known_results(&settings.notes).is_cut_short && !is_resumed,
+        }
+    }
+
+    /// Whether the history of the two copies demands that this image is quarantined.
+    /// `has_changes`: it has dirty regions, which the primary never received.
+    pub(super) fn is_due(&self, path: &Path, has_changes: bool) -> bool {
+        // After a split brain the name is that of the lost generation, which is kept only once.
+        self.is_split && !kept_at(path, &self.name).exists()
+            || self.is_forced && has_changes
+            || self.is_damaged
+    }
+
+    /// Renames the images. Fails with a question, before any is renamed, if that would leave too
+    /// little room for the primary's disks.
+    pub(super) fn carry_out(&self, images: &[&PathBuf]) -> Result<()> {
+        let consent = self.records.consent();
+        if consent.is_none()
+            && let Some(question) = images.iter().find_map(|path| question_about(path))
+        {
+            let text = question.text(&self.module);
+            if self.records.open_question().is_none() {
+                let question = Some(question);
+                self.records.save_duty(&QuarantineDuty { question, ..Default::default() })?;
+            }
+            bail!(text);
+        }
+        if consent != Some(QuarantineConsent::Discard) {
+            images.iter().try_for_each(|path| self.rename(path))?;
+        }
+        if self.is_forced || self.is_damaged {
+            // What a later attempt finds here is partly the primary's data.
+            let duty = QuarantineDuty { covers_history: true, ..Default::default() };
+            self.records.save_duty(&duty)?;
+        } else if self.records.duty().ok().flatten().is_some_and(|duty| duty.question.is_some()) {
+            self.records.end_duty()?;
+        }
+        Ok(self.records.withdraw_consent()?)
+    }
+
+    fn rename(&self, path: &Path) -> io::Result<()> {
+        let mut kept = kept_at(path, &self.name);
+        for version in 1_u32.. {
+            if !kept.try_exists()? {
+                break;
+            }
+            kept = kept_at(path, &format!("{}.{version}", self.name));
+        }
+        let folder = kept.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        store::create_private_dir(folder)?;
+        fs::rename(path, &kept)?;
+        folder.ancestors().take(3).try_for_each(store::sync_dir)
+    }
+}
+
+/// The resync is complete, or this node's images are the reference from now on.
+pub(super) fn end_duty(notes: &Path) {
+    if let Err(error) = QuarantineRecords::at(notes).end_duty() {
+        tracing::warn!(%error, "the record of a finished quarantine cannot be removed");
+    }
+}
+
+/// Keeps the bytes of one region, before a resync overwrites them, as `IMAGE.OFFSET`. An earlier
+/// version in that folder stays.
+pub(super) fn save_region(image: &Path, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    let kept = kept_at(image, name).with_added_extension(offset.to_string());
+    let folder = kept.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    store::create_private_dir(folder)?;
+    if !kept.try_exists()? {
+        store::write_private(&kept, bytes)?;
+    }
+    folder.ancestors().take(3).try_for_each(store::sync_dir)
+}
+
+fn kept_at(image: &Path, name: &str) -> PathBuf {
+    image.with_file_name(DIVERGED).join(name).join(image.file_name().unwrap_or_default())
+}
+
+/// The primary's copy of the same disk is assumed to need as much room as this one.
+fn question_about(image: &Path) -> Option<QuarantineQuestion> {
+    let (bytes, free_bytes) = used_and_free(image)?;
+    let replaced = CopySize { files: 1, bytes, is_partial: false };
+    let sides = CopyReplacement {
+        replaced,
+        incoming: Some(replaced),
+        free_bytes: Some(free_bytes),
+        is_related: false,
+    };
+    Some(QuarantineQuestion {
+        place: image.display().to_string(),
+        concern: sides.concern()?,
+        sides: CopyReplacement { incoming: None, ..sides },
+    })
+}
+
+#[cfg(unix)]
+fn used_and_free(image: &Path) -> Option<(u64, u64)> {
+    let blocks = std::os::unix::fs::MetadataExt::blocks(&image.metadata().ok()?);
+    let room = rustix::fs::statvfs(image).ok().filter(|room| room.f_blocks > 0)?;
+    Some((blocks.saturating_mul(512), room.f_bavail.saturating_mul(room.f_frsize)))
+}
+
+/// This crate cannot ask Windows for the free space.
+#[cfg(windows)]
+fn used_and_free(_: &Path) -> Option<(u64, u64)> {
+    None
+}
+
+/// The quarantine folders of the images that nobody has acknowledged.
+pub(super) fn unacknowledged(settings: &BlockSettings) -> Vec<KeptAside> {
+    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let folders = settings.images.iter().flat_map(|path| entries(path.with_file_name(DIVERGED)));
+    let mut kept = Vec::from_iter(folders.map(|folder| KeptAside {
+        place: folder.path().display().to_string(),
+        entries: entries(folder.path()).count() as u64,
+    }));
+    kept.sort();
+    QuarantineRecords::at(&settings.notes).note_folders(kept)
+}

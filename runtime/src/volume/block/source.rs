@@ -1,0 +1,214 @@
+//! The sockets and threads of a block volume that is source.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use havre_core::{
+    effect::VolumeNews,
+    generation::Generation,
+    ids::Seq,
+    replication::{
+        intent::Intent,
+        source::{ReplicationSource, SourceConfig, SourceInput},
+        stream::{StreamElement, StreamMessage as _, ToSource, ToTarget},
+    },
+    rng::Rng,
+    time::Instant,
+};
+use havre_replication::{
+    blocks::{BlockDisks, BlockSource, BlockSourceHost, JobQueue, REGION_BYTES},
+    driver::{SourceDriver as _, SourceLink},
+};
+use rustix::event::PollFd;
+
+use super::{
+    BlockFault, BlockRequest, BlockSettings, DiskAccess, DiskImage,
+    disks::ModuleDisks,
+    port::IscsiPort,
+    shipping::KeptFrames,
+    verification,
+    waker::LoopWaker,
+    workers::{DiskWorkers, EDITION_PERIOD},
+};
+use crate::{
+    iscsi::IscsiPortal,
+    network::cluster::random,
+    volume::{
+        listener::TargetConnection,
+        verification::{SourceVerification, VerificationStep},
+    },
+};
+
+pub(super) type ServedSource = BlockSource<SourceHost>;
+
+pub(super) struct SourceHost {
+    portal: IscsiPortal,
+    peer: TargetConnection,
+    kept: KeptFrames,
+    verification: SourceVerification,
+    pub(super) workers: DiskWorkers,
+}
+
+/// Opens the images, and lets initiators in.
+pub(super) fn start(
+    settings: &BlockSettings,
+    generation: Generation,
+    port: &mut IscsiPort,
+    waker: &Arc<LoopWaker>,
+) -> Result<ServedSource> {
+    let workers = DiskWorkers::start(ModuleDisks::to_serve(settings, generation)?, waker)?;
+    let sizes = workers.disks().images().iter().map(DiskImage::size).collect();
+    let mut access = DiskAccess::kept_or_drawn(settings, sizes)?;
+    let listener = port.serve()?;
+    access.portal = listener.local_addr()?;
+    let portal = IscsiPortal::new(listener, &access)?;
+    access.publish(&settings.notes)?;
+    let config =
+        SourceConfig::new(settings.module, settings.signature, &settings.rfs, REGION_BYTES);
+    let intent = Intent::recovered(workers.disks().marks());
+    let machine =
+        ReplicationSource::new(config, generation, intent, Rng::new(u64::from_le_bytes(random()?)));
+    let setup = verification::setup(settings, Arc::clone(workers.disks()), waker);
+    let host = SourceHost {
+        portal,
+        peer: TargetConnection::new(settings.link.clone()),
+        kept: KeptFrames::new(),
+        verification: SourceVerification::new(setup),
+        workers,
+    };
+    Ok(BlockSource::new(machine, host, JobQueue::new(EDITION_PERIOD), (settings.system.clock)()))
+}
+
+/// Does what can be done now; says whether it did anything.
+pub(super) fn turn(source: &mut ServedSource, now: Instant) -> bool {
+    let mut active = take_peer(source) | source.host.portal.receive(now);
+    source.handle_timeout(now);
+    while let Some(request) = source.host.portal.next_request() {
+        active = true;
+        source.submit(request);
+    }
+    source.go_on_copying();
+    active |= go_on_verifying(source);
+    // Before a job that the loop does itself: peer and initiator must not wait for that.
+    active |= flush_peer(source) | source.host.portal.send();
+    source.host.workers.dispatch(&mut source.jobs, now);
+    while let Some((job, result)) = source.host.workers.take_done() {
+        active = true;
+        source.job_ended(job, result);
+    }
+    active | flush_peer(source) | source.host.portal.send()
+}
+
+fn take_peer(source: &mut ServedSource) -> bool {
+    if let Some((connection, hello @ ToSource::Hello(_))) = source.host.peer.receive(source.now) {
+        source.host.peer.connection = Some(connection);
+        source.receive(hello);
+    }
+    if let Some(reason) = source.host.peer.complaint.take() {
+        source.event(VolumeNews::Trouble { reason });
+    }
+    let Some(connection) = &mut source.host.peer.connection else { return false };
+    let came = connection.fill().map_err(|error| format!("the connection ended: {error}"));
+    let is_active = came != Ok(false);
+    let taken = came.and_then(|_| {
+        while let Some(message) = source.host.peer.message()? {
+            source.receive(message);
+        }
+        Ok(())
+    });
+    if let Err(reason) = taken {
+        source.lose_peer(reason);
+        source.run();
+    }
+    is_active
+}
+
+fn flush_peer(source: &mut ServedSource) -> bool {
+    let SourceHost { peer, kept, .. } = &mut source.host;
+    let sent = peer.connection.as_mut().map(|connection| kept.send(connection));
+    let Some(Err(error)) = sent else { return false };
+    source.lose_peer(format!("the connection broke: {error}"));
+    source.run();
+    true
+}
+
+fn go_on_verifying(source: &mut ServedSource) -> bool {
+    let stream = source.machine().synchronised();
+    source.host.verification.turn(source.now, stream);
+    let mut active = false;
+    while let Some(step) = source.host.verification.next_step() {
+        active = true;
+        match step {
+            VerificationStep::Ship(body) => source.input(SourceInput::Verify(body)),
+            VerificationStep::Exact { number, item } => {
+                source.hold(number, verification::block_of(&item));
+            }
+            VerificationStep::Resync(reason) => {
+                source.input(SourceInput::Marked { marks: Vec::new(), reason });
+            }
+            VerificationStep::News(news) => source.event(news),
+        }
+    }
+    active
+}
+
+impl SourceHost {
+    /// What to wait for. Whoever knocks at the data port meanwhile is looked at in the next turn.
+    pub(super) fn before_sleep(&mut self) -> impl Iterator<Item = PollFd<'_>> {
+        self.peer.look();
+        self.portal.awaited().chain(self.peer.awaited())
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        let others = [self.portal.deadline(), self.verification.deadline()];
+        others.into_iter().flatten().fold(self.peer.deadline(), Instant::min)
+    }
+}
+
+impl SourceLink for SourceHost {
+    fn listen(&mut self) -> Result<(), String> {
+        self.peer.listen()
+    }
+
+    fn send(&mut self, message: &ToTarget) {
+        if let ToTarget::Element { seq, element } = message {
+            self.kept.push(*seq, element.clone(), [&[], &[]]);
+        } else if let Some(output) = self.peer.output() {
+            message.encode(0, output);
+        }
+    }
+
+    fn resend(&mut self, after: Seq) {
+        self.kept.rewind(after);
+    }
+
+    fn release(&mut self, received: Seq) {
+        self.kept.release(received);
+    }
+
+    fn disconnect(&mut self) {
+        self.peer.disconnect();
+    }
+}
+
+impl BlockSourceHost for SourceHost {
+    fn disks(&self) -> &impl BlockDisks {
+        &**self.workers.disks()
+    }
+
+    fn ship(&mut self, seq: Seq, element: StreamElement, payload: [&[u8]; 2]) {
+        self.kept.push(seq, element, payload);
+    }
+
+    fn complete(&mut self, request: BlockRequest, result: Result<(), BlockFault>) {
+        self.portal.complete(request, result);
+    }
+
+    fn verified(&mut self, now: Instant, body: &[u8]) -> Result<(), String> {
+        self.verification.answered(now, body)
+    }
+
+    fn describe_held(&mut self, number: u64) -> Option<Vec<u8>> {
+        self.verification.describe_now(number)
+    }
+}

@@ -1,0 +1,142 @@
+//! The thread of a block volume, and the way in for the control loop.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        mpsc::{Receiver, Sender, TryRecvError, channel},
+    },
+    thread::JoinHandle,
+};
+
+use anyhow::{Context as _, Result, bail};
+use havre_core::{
+    effect::{Outcome, StorageProbe, VolumeNews, VolumeRequest},
+    generation::{Generation, Origin},
+    ids::{ModuleId, NodeId},
+    status::StorageTarget,
+};
+use havre_replication::driver::DataPathDriver as _;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{BlockSettings, DiskAccess, role::BlockRoles, waker::LoopWaker};
+use crate::{
+    node::server::on_a_thread,
+    system::storage::{DiskProbe, PROBE_FILE, worst_of},
+    volume::{idle::IdlePolling, path::DataPath},
+};
+
+type BlockOrder = (VolumeRequest, oneshot::Sender<Outcome>);
+
+/// The way to a module's block volume. When it is dropped, the volume ends.
+#[derive(Debug)]
+pub struct BlockVolume {
+    module: ModuleId,
+    images: Arc<[PathBuf]>,
+    free_bytes: fn(&Path) -> Option<u64>,
+    was_serving: bool,
+    waker: Arc<LoopWaker>,
+    /// `None` only while it is dropped.
+    thread: Option<(Sender<BlockOrder>, JoinHandle<()>)>,
+}
+
+impl BlockVolume {
+    /// Starts idle: images are looked at only when an order needs them.
+    pub fn start(
+        settings: BlockSettings,
+    ) -> io::Result<(Self, mpsc::UnboundedReceiver<VolumeNews>)> {
+        let was_serving = matches!(DiskAccess::read(&settings.notes), Ok(Some(_)));
+        let waker = Arc::new(LoopWaker::new()?);
+        let ((control, orders), (news, receiver)) = (channel(), mpsc::unbounded_channel());
+        let thread = std::thread::Builder::new().name(format!("havre-{}", settings.module));
+        let (module, images) = (settings.module, settings.images.as_slice().into());
+        let free_bytes = settings.system.free_bytes;
+        let roles = BlockRoles::new(settings, Arc::clone(&waker), news);
+        let thread = Some((control, thread.spawn(move || run(roles, &orders))?));
+        Ok((Self { module, images, free_bytes, was_serving, waker, thread }, receiver))
+    }
+
+    /// Serves without a daemon or a peer. What is written is marked, as on any lone primary.
+    pub fn serve_alone(settings: BlockSettings) -> Result<(Self, DiskAccess)> {
+        let notes = settings.notes.clone();
+        let (volume, _) = Self::start(settings)?;
+        let generation =
+            Generation { number: 1, creator: NodeId(0), nonce: 0, origin: Origin::Forced };
+        volume.order_and_wait(VolumeRequest::Serve { generation, held: false })?;
+        Ok((volume, DiskAccess::read(&notes)?.context("the disk's secret was removed")?))
+    }
+
+    /// For threads outside the async runtime.
+    pub fn order_and_wait(&self, request: VolumeRequest) -> Result<()> {
+        match self.send(request).blocking_recv().unwrap_or_else(ended) {
+            Outcome::Failed(text) | Outcome::Foreign(text) => bail!(text),
+            _ => Ok(()),
+        }
+    }
+
+    fn send(&self, request: VolumeRequest) -> oneshot::Receiver<Outcome> {
+        let (answer, outcome) = oneshot::channel();
+        if let Some((control, _)) = &self.thread {
+            // If the thread has ended, the answer's end is dropped here, which the caller sees.
+            let _ = control.send((request, answer));
+        }
+        self.waker.wake();
+        outcome
+    }
+}
+
+fn ended(_: oneshot::error::RecvError) -> Outcome {
+    Outcome::Failed("the data path has ended: restart the daemon".into())
+}
+
+impl DataPath for BlockVolume {
+    async fn order(&self, request: VolumeRequest) -> Outcome {
+        let VolumeRequest::Probe(StorageProbe { target: StorageTarget::DataDisk, max_age }) =
+            request
+        else {
+            return self.send(request).await.unwrap_or_else(ended);
+        };
+        let (images, probe) =
+            (Arc::clone(&self.images), DiskProbe { module: self.module, max_age });
+        let free_bytes = self.free_bytes;
+        on_a_thread(move || {
+            // A folder without an image may be the mount point of a disk that is not there yet.
+            let used = images.iter().filter(|image| image.try_exists().unwrap_or(true));
+            worst_of(used.map(|image| {
+                let outcome = probe.at(&image.with_extension(PROBE_FILE));
+                (image.as_path(), outcome, image.parent().and_then(free_bytes))
+            }))
+        })
+        .await
+    }
+
+    /// Initiators keep their requests and log in again, so nothing has to be held for them.
+    fn mounts_outlived(&self) -> bool {
+        self.was_serving
+    }
+}
+
+impl Drop for BlockVolume {
+    fn drop(&mut self) {
+        if let Some((control, thread)) = self.thread.take() {
+            drop(control);
+            self.waker.wake();
+            let _ = thread.join();
+        }
+    }
+}
+
+fn run(mut roles: BlockRoles, orders: &Receiver<BlockOrder>) {
+    let mut idle = IdlePolling::default();
+    loop {
+        let now = roles.now();
+        match orders.try_recv() {
+            Ok((request, asker)) => roles.command(request, asker),
+            Err(TryRecvError::Disconnected) => return,
+            Err(TryRecvError::Empty) if roles.turn(now) => idle.active(now),
+            Err(TryRecvError::Empty) if idle.rests(now) => roles.sleep(now),
+            Err(TryRecvError::Empty) => std::thread::yield_now(),
+        }
+    }
+}

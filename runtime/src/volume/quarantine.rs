@@ -1,0 +1,216 @@
+//! The durable records of a module's quarantine, shared by both kinds of volume and by the API.
+//!
+//! | record in `STATE/volume/AM` | written by | holds |
+//! |---|---|---|
+//! | `quarantine-duty` | data path | [`QuarantineDuty`], from before a resync until its end |
+//! | `quarantine-consent` | API | [`QuarantineConsent`], until the data path has taken it |
+//! | `quarantine-folders` | both | the quarantine folders, and how much of each is acknowledged |
+//!
+//! The data paths move the files. `havre_core::replication::quarantine` decides when to ask.
+
+mod client;
+mod listing;
+mod question;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+};
+
+use havre_core::{replication::quarantine::CopyReplacement, status::KeptAside};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+pub use self::{
+    listing::{QuarantineFolder, QuarantineReport, QuarantinedFile},
+    question::{CONFIRM_COMMAND, QuarantineQuestion},
+};
+use crate::system::store::Store;
+
+const DUTY: &str = "quarantine-duty";
+const CONSENT: &str = "quarantine-consent";
+const FOLDERS: &str = "quarantine-folders";
+
+/// The API and a data path both read, change and write the record of folders.
+static FOLDERS_LOCK: Mutex<()> = Mutex::new(());
+
+/// The obligation to quarantine what a resync overwrites or deletes. It outlasts interruptions and
+/// restarts, and ends when the resync is complete or this node becomes primary.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuarantineDuty {
+    /// Name of the quarantine folder: a generation.
+    pub name: String,
+    /// The replicated directories to which it applies, with both sides as far as they are known.
+    pub directories: BTreeMap<PathBuf, CopyReplacement>,
+    /// It covers a reason that applies to all directories, such as a split brain.
+    pub covers_history: bool,
+    /// The sizes were compared and gave no concern, or an administrator has confirmed.
+    pub is_cleared: bool,
+    /// The resync is paused until an administrator answers this.
+    pub question: Option<QuarantineQuestion>,
+}
+
+/// An administrator's answer to a [`QuarantineQuestion`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuarantineConsent {
+    /// Replace the copy, and quarantine the files that differ.
+    Quarantine,
+    /// Replace the copy, and keep nothing further of it.
+    Discard,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct FolderRecord {
+    place: String,
+    entries: u64,
+    /// The number of entries that the folder had when it was acknowledged.
+    acknowledged: u64,
+}
+
+/// Access to the records of one module.
+#[derive(Debug, Clone)]
+pub struct QuarantineRecords {
+    folder: PathBuf,
+}
+
+impl QuarantineRecords {
+    /// `folder` is the state directory of the module's volume.
+    pub fn at(folder: &Path) -> Self {
+        Self { folder: folder.to_owned() }
+    }
+
+    pub fn of_module(state_dir: &Path, module: &str) -> Self {
+        Self { folder: state_dir.join("volume").join(module) }
+    }
+
+    /// The name of the module, for commands in messages.
+    pub fn module(&self) -> String {
+        self.folder.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    pub fn duty(&self) -> io::Result<Option<QuarantineDuty>> {
+        self.read(DUTY)
+    }
+
+    pub fn save_duty(&self, duty: &QuarantineDuty) -> io::Result<()> {
+        self.write(DUTY, duty)
+    }
+
+    /// Removes the duty and any unused consent. This needs no free space.
+    pub fn end_duty(&self) -> io::Result<()> {
+        self.withdraw_consent()?;
+        self.remove(DUTY)
+    }
+
+    /// A consent that cannot be read counts as not given.
+    pub fn consent(&self) -> Option<QuarantineConsent> {
+        self.read(CONSENT).ok().flatten()
+    }
+
+    pub fn give_consent(&self, consent: QuarantineConsent) -> io::Result<()> {
+        self.write(CONSENT, &consent)
+    }
+
+    pub fn withdraw_consent(&self) -> io::Result<()> {
+        self.remove(CONSENT)
+    }
+
+    /// The question that waits for an answer.
+    pub fn open_question(&self) -> Option<QuarantineQuestion> {
+        self.duty().ok()??.question.filter(|_| self.consent().is_none())
+    }
+
+    /// Records the quarantine folders that exist now, and returns those that are not acknowledged.
+    pub fn note_folders(&self, found: Vec<KeptAside>) -> Vec<KeptAside> {
+        let _alone = FOLDERS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.folders();
+        let record = |KeptAside { place, entries }| {
+            let known = before.iter().find(|folder| folder.place == place);
+            let acknowledged = known.map_or(0, |folder| folder.acknowledged.min(entries));
+            FolderRecord { place, entries, acknowledged }
+        };
+        let folders: Vec<_> = found.into_iter().map(record).collect();
+        if folders != before
+            && let Err(error) = self.write(FOLDERS, &folders)
+        {
+            tracing::warn!(%error, "the list of quarantine folders cannot be saved");
+        }
+        unacknowledged(folders)
+    }
+
+    /// The folders that were not acknowledged when they were last counted.
+    pub fn unacknowledged(&self) -> Vec<KeptAside> {
+        unacknowledged(self.folders())
+    }
+
+    /// Acknowledges these folders up to the given counts, and returns what is still unacknowledged.
+    pub fn acknowledge(&self, seen: &[KeptAside]) -> io::Result<Vec<KeptAside>> {
+        let _alone = FOLDERS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut folders = self.folders();
+        for KeptAside { place, entries } in seen.iter().cloned() {
+            match folders.iter_mut().find(|folder| folder.place == place) {
+                Some(folder) => folder.acknowledged = entries,
+                None => folders.push(FolderRecord { place, entries, acknowledged: entries }),
+            }
+        }
+        if !seen.is_empty() {
+            self.write(FOLDERS, &folders)?;
+        }
+        Ok(unacknowledged(folders))
+    }
+
+    /// A damaged record only loses the acknowledgements, so the folders are reported again.
+    fn folders(&self) -> Vec<FolderRecord> {
+        self.read(FOLDERS).ok().flatten().unwrap_or_default()
+    }
+
+    /// Reads any JSON record of the volume's state directory.
+    pub fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+        let text = self.store()?.read(name).map_err(io::Error::other)?;
+        Ok(text.map(|text| serde_json::from_slice(&text)).transpose()?)
+    }
+
+    /// Replaces any JSON record of the volume's state directory, durably.
+    pub fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        self.store()?.write(name, &serde_json::to_vec(value)?).map_err(io::Error::other)
+    }
+
+    /// Does not touch the disk if there is no such record, which is the case in most takeovers.
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        let store = self.store()?;
+        if matches!(store.read(name), Ok(None)) {
+            return Ok(());
+        }
+        store.remove(name).map_err(io::Error::other)
+    }
+
+    fn store(&self) -> io::Result<Store> {
+        Store::open(&self.folder).map_err(io::Error::other)
+    }
+}
+
+fn unacknowledged(folders: Vec<FolderRecord>) -> Vec<KeptAside> {
+    let open = folders.into_iter().filter(|folder| folder.entries > folder.acknowledged);
+    open.map(|FolderRecord { place, entries, .. }| KeptAside { place, entries }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acknowledgement_holds_until_the_folder_gets_more_files() {
+        let state = tempfile::tempdir().expect("a temporary directory");
+        let records = QuarantineRecords::at(state.path());
+        let folder =
+            |entries| vec![KeptAside { place: "/data/.havre/diverged/g1".into(), entries }];
+        assert_eq!(records.note_folders(folder(5)), folder(5));
+        assert_eq!(records.unacknowledged(), folder(5));
+        assert_eq!(records.acknowledge(&folder(5)).expect("it is saved"), []);
+        assert_eq!(records.note_folders(folder(5)), []);
+        assert_eq!(records.note_folders(folder(2)), [], "somebody deleted three files");
+        assert_eq!(records.note_folders(folder(3)), folder(3));
+        assert_eq!(records.acknowledge(&folder(2)).expect("it is saved"), folder(3));
+    }
+}

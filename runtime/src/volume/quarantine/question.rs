@@ -1,0 +1,49 @@
+//! The question that pauses a resync, and its text for the log and the verdict.
+
+use havre_core::replication::quarantine::{CopyReplacement, CopySize, ReplacementConcern};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::terminal::bytes;
+
+/// The command that answers a question. Every question's text contains it.
+pub const CONFIRM_COMMAND: &str = "havre quarantine confirm";
+
+/// Why a secondary does not let its copy be replaced without a confirmation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct QuarantineQuestion {
+    /// The replicated directory, or the image of a virtual disk.
+    pub place: String,
+    pub concern: ReplacementConcern,
+    pub sides: CopyReplacement,
+}
+
+impl QuarantineQuestion {
+    /// Both sides and the possible answers, as shown on the secondary.
+    pub fn text(&self, module: &str) -> String {
+        let Self { place, concern, sides } = self;
+        let here = amount(sides.replaced);
+        let there = sides.incoming.map_or("a copy of unknown size".to_owned(), amount);
+        let both = format!("{place} holds {here} on the secondary and {there} on the primary");
+        let confirm = format!("{CONFIRM_COMMAND} -m {module}");
+        match concern {
+            ReplacementConcern::MuchSmaller => format!(
+                "the resync is paused until you confirm it: {both}. If the primary's copy is the \
+                 right one, run `{confirm}` on the secondary, which then quarantines its files. \
+                 If the secondary's files are the right ones, copy them to the primary first"
+            ),
+            ReplacementConcern::TooLittleRoom => format!(
+                "the resync is paused because the quarantine may fill the secondary's disk ({} \
+                 free): {both}. Make room and run `{confirm}` on the secondary, or add \
+                 `--discard` to overwrite its remaining files without quarantining them",
+                bytes(sides.free_bytes.unwrap_or(0))
+            ),
+        }
+    }
+}
+
+fn amount(size: CopySize) -> String {
+    let bound = if size.is_partial { "at least " } else { "" };
+    let noun = if size.files == 1 { "file" } else { "files" };
+    format!("{bound}{} {noun} ({})", size.files, bytes(size.bytes))
+}

@@ -1,0 +1,134 @@
+//! What both halves of a verification have: threads that read, the record, and the desk.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, Weak},
+    task::Waker,
+    time::Duration,
+};
+
+use havre_core::effect::VolumeNews;
+use havre_replication::verify::{
+    CopyDifference, CopyReader, ItemDescription, VerifiedItem, walk::VerifyProgress,
+};
+
+use super::{
+    ReportedDifference, VerificationReport, desk::VerificationDesk, message::VerificationRecord,
+};
+use crate::volume::{helper::HelperThread, quarantine::QuarantineRecords};
+
+const RECORD: &str = "verification";
+
+pub struct VerificationSetup {
+    /// `STATE/volume/AM`.
+    pub folder: PathBuf,
+    /// The replicated directories or images, in the order of the configuration.
+    pub roots: Vec<PathBuf>,
+    /// `verify` of `<rfs>`.
+    pub period: Option<Duration>,
+    pub reader: Arc<dyn CopyReader>,
+    /// Wakes the thread of the data path.
+    pub waker: Waker,
+}
+
+pub(super) struct VerifyingNode {
+    /// Dropped before the threads, so that they skip the jobs which are still queued.
+    wanted: Arc<()>,
+    /// With two, one hashes while the other waits for the disk.
+    readers: [HelperThread<(u64, ItemDescription)>; 2],
+    reads: usize,
+    pub(super) writer: HelperThread<Result<(), String>>,
+    pub(super) setup: VerificationSetup,
+    pub(super) desk: Arc<VerificationDesk>,
+    /// The number of differences that the control loop knows of.
+    told: usize,
+}
+
+/// A record that cannot be read counts as absent, so a run is owed.
+fn stored(folder: &Path) -> VerificationRecord {
+    QuarantineRecords::at(folder).read(RECORD).ok().flatten().unwrap_or_default()
+}
+
+/// What this node has stored of the verifications. While differences are known, this copy may have
+/// the only good version, so a resync must not overwrite it without a quarantine.
+pub fn known_results(folder: &Path) -> VerifyProgress {
+    stored(folder).progress
+}
+
+impl VerifyingNode {
+    pub(super) fn new(setup: VerificationSetup) -> (Self, VerificationRecord) {
+        let record = stored(&setup.folder);
+        let node = Self {
+            wanted: Arc::default(),
+            readers: [(); 2].map(|()| HelperThread::new("havre-verify", setup.waker.clone())),
+            reads: 0,
+            writer: HelperThread::new("havre-verify", setup.waker.clone()),
+            desk: VerificationDesk::open(&setup.folder, Default::default(), setup.waker.clone()),
+            setup,
+            told: 0,
+        };
+        (node, record)
+    }
+
+    /// Describes an item beside the data path.
+    pub(super) fn begin_read(&mut self, number: u64, item: VerifiedItem) {
+        let (reader, wanted) = (Arc::clone(&self.setup.reader), Arc::downgrade(&self.wanted));
+        self.reads += 1;
+        self.readers[number as usize % 2].run(move |results| {
+            if Weak::strong_count(&wanted) > 0 {
+                // The role may have ended meanwhile.
+                let _ = results.send((number, reader.describe(&item)));
+            }
+        });
+    }
+
+    pub(super) fn finished_read(&mut self) -> Option<(u64, ItemDescription)> {
+        let readers = self.readers.iter().filter(|_| self.reads > 0);
+        readers.filter_map(HelperThread::result).next().inspect(|_| self.reads -= 1)
+    }
+
+    /// A record that is not saved only makes a later run repeat work, because the peer has the
+    /// results too.
+    pub(super) fn save(&self, record: VerificationRecord) {
+        let records = QuarantineRecords::at(&self.setup.folder);
+        self.writer.run(move |_| {
+            if let Err(error) = records.write(RECORD, &record) {
+                tracing::warn!(%error, "the state of the verification cannot be saved");
+            }
+        });
+    }
+
+    pub(super) fn report(&self, record: &VerificationRecord) -> VerificationReport {
+        let progress = &record.progress;
+        let reported = |difference: &CopyDifference| ReportedDifference {
+            path: path_of(&self.setup.roots, difference),
+            kind: difference.kind,
+            offset: difference.offset,
+        };
+        VerificationReport {
+            bytes_done: progress.bytes,
+            entries_done: progress.entries,
+            unchecked_links: progress.unchecked_links,
+            completed_ms: record.completed_ms,
+            differences: progress.differences().iter().map(reported).collect(),
+            is_cut_short: progress.is_cut_short,
+            ..VerificationReport::default()
+        }
+    }
+
+    /// What the control loop is to be told, if anything.
+    pub(super) fn news(&mut self, differences: usize, note: Option<String>) -> Option<VolumeNews> {
+        let is_new = std::mem::replace(&mut self.told, differences) != differences;
+        let differences = differences as u32;
+        (is_new || note.is_some()).then_some(VolumeNews::Verification { differences, note })
+    }
+}
+
+pub(super) fn path_of(roots: &[PathBuf], difference: &CopyDifference) -> String {
+    let place = &difference.place;
+    let root = roots.get(usize::from(place.root)).cloned().unwrap_or_default();
+    match &place.path[..] {
+        [] => root.display().to_string(),
+        path => root.join(&*String::from_utf8_lossy(path)).display().to_string(),
+    }
+}

@@ -1,0 +1,388 @@
+//! The primary's half of a verification: when a run begins, how fast it reads, and the order of a
+//! repair.
+//!
+//! ```text
+//!   repair: the secondary notes the differences -> the stream ends -> resync -> a whole run
+//! ```
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, OnceLock},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use havre_core::{
+    effect::VolumeNews,
+    generation::Generation,
+    replication::{source::SynchronisedStream, stream::STREAM_PROTOCOL_VERIFY},
+    time::Instant,
+};
+use havre_replication::{
+    files::geometry::FileGeometry,
+    verify::{
+        CopySide, DifferenceKind, VerifiedItem,
+        walk::{CopyVerifier, VerifyProgress},
+    },
+};
+
+use super::{
+    OrderedRepair, VerificationActivity, VerificationSetup, VerifyOrder,
+    message::{VerificationRecord, VerifyReply, VerifyRequest, decode, encode},
+    node::VerifyingNode,
+};
+use crate::{terminal::bytes, volume::helper::HelperThread};
+
+/// Questions that are open at once in a run at full speed.
+const OPEN_MAX: usize = 4;
+/// A scheduled run rests this many times as long as it has read, but no longer than [`REST_MAX`].
+const REST_FACTOR: u32 = 60;
+const REST_MAX: Duration = Duration::from_mins(1);
+/// Time in sync before a run begins by itself: after a resync the disks have enough to do.
+const START_DELAY: Duration = Duration::from_mins(10);
+const PUBLISH_PERIOD: Duration = Duration::from_millis(200);
+const SAVE_PERIOD: Duration = Duration::from_secs(10);
+
+/// What the data path does for the verification.
+#[derive(Debug)]
+pub enum VerificationStep {
+    /// Puts this body into the stream.
+    Ship(Vec<u8>),
+    /// Calls [`SourceVerification::describe_now`] at a moment at which every change of the item
+    /// that has begun is shipped, and ships the result before any other change of it begins.
+    Exact {
+        number: u64,
+        item: VerifiedItem,
+    },
+    /// Ends the stream for this reason, so that the secondary is resynchronised.
+    Resync(String),
+    News(VolumeNews),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RepairStage {
+    Sent,
+    /// The secondary repairs when it follows a later generation than this one.
+    Resyncing(Generation),
+}
+
+pub struct SourceVerification {
+    /// Comes before the thread that counts, which ends when this is dropped.
+    total: Arc<OnceLock<u64>>,
+    counter: HelperThread<()>,
+    node: VerifyingNode,
+    verifier: CopyVerifier,
+    /// Its progress is in `verifier`.
+    record: VerificationRecord,
+    stream: Option<SynchronisedStream>,
+    /// The generation in which the secondary was last in sync.
+    generation: Option<Generation>,
+    repair: Option<RepairStage>,
+    steps: VecDeque<VerificationStep>,
+    now: Instant,
+    schedule_at: Instant,
+    asked_at: Instant,
+    rest_until: Instant,
+    publish_at: Instant,
+    save_at: Instant,
+}
+
+fn wall_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+}
+
+impl SourceVerification {
+    pub fn new(setup: VerificationSetup) -> Self {
+        // This copy is the reference from now on.
+        drop(OrderedRepair::take(&setup.folder));
+        let counter = HelperThread::new("havre-measure", setup.waker.clone());
+        let (node, mut record) = VerifyingNode::new(setup);
+        let verifier =
+            CopyVerifier::new(std::mem::take(&mut record.progress), FileGeometry::SERVER);
+        let mut verification = Self {
+            total: Arc::default(),
+            counter,
+            node,
+            verifier,
+            record,
+            stream: None,
+            generation: None,
+            repair: None,
+            steps: VecDeque::new(),
+            now: Instant::ZERO,
+            schedule_at: Instant::ZERO,
+            asked_at: Instant::ZERO,
+            rest_until: Instant::ZERO,
+            publish_at: Instant::ZERO,
+            save_at: Instant::ZERO,
+        };
+        verification.publish(None);
+        verification
+    }
+
+    /// Does what is due. The data path then takes every [`next_step`](Self::next_step).
+    pub fn turn(&mut self, now: Instant, stream: Option<SynchronisedStream>) {
+        self.now = now;
+        if stream != self.stream {
+            self.stream_changed(stream);
+        }
+        for (order, reply) in self.node.desk.take_orders() {
+            let done = self.obey(order);
+            self.publish(None);
+            // Whoever has asked may have gone away.
+            let _ = reply.send(done);
+        }
+        while let Some((number, description)) = self.node.finished_read() {
+            self.judging(|verifier| verifier.described(number, CopySide::Primary, description));
+        }
+        if !self.can_ask() {
+            return;
+        }
+        if now >= self.schedule_at && !self.verifier.is_running() {
+            self.schedule_at = now + Duration::from_secs(1);
+            let age = Duration::from_millis(wall_ms().abs_diff(self.record.ended_ms));
+            if self.record.is_owed || self.node.setup.period.is_some_and(|period| age >= period) {
+                self.start(false);
+            }
+        }
+        let most =
+            if self.record.is_urgent { OPEN_MAX } else { usize::from(now >= self.rest_until) };
+        while self.verifier.open_questions() < most
+            && let Some((number, question)) = self.verifier.ask()
+        {
+            self.asked_at = now;
+            if question.is_exact {
+                self.steps.push_back(VerificationStep::Exact { number, item: question.item });
+            } else {
+                self.node.begin_read(number, question.item.clone());
+                self.ship(&VerifyRequest::Describe { number, question });
+            }
+        }
+    }
+
+    /// The application has renamed something, or made a hard link.
+    pub const fn names_moved(&mut self) {
+        self.verifier.names_moved();
+    }
+
+    pub fn next_step(&mut self) -> Option<VerificationStep> {
+        self.steps.pop_front()
+    }
+
+    /// The schedule needs none, because a data path wakes every few seconds anyway.
+    pub fn deadline(&self) -> Option<Instant> {
+        let rests = self.verifier.is_running() && self.verifier.open_questions() == 0;
+        (rests && self.can_ask()).then_some(self.rest_until)
+    }
+
+    /// Reads an exact question on the caller's thread, and returns the body that asks the
+    /// secondary. `None` if the question is no longer open.
+    pub fn describe_now(&mut self, number: u64) -> Option<Vec<u8>> {
+        let question = self.verifier.question(number)?.clone();
+        let description = self.node.setup.reader.describe(&question.item);
+        self.verifier.described(number, CopySide::Primary, description);
+        Some(encode(&VerifyRequest::Describe { number, question }))
+    }
+
+    /// Takes the body of a `ToSource::Verified`. Fails if the secondary has broken the protocol.
+    pub fn answered(&mut self, now: Instant, body: &[u8]) -> Result<(), String> {
+        self.now = now;
+        match (decode(body)?, self.stream) {
+            (VerifyReply::Described { number, description }, _) => {
+                self.judging(|it| it.described(number, CopySide::Secondary, description));
+            }
+            (VerifyReply::RepairNoted(_), _) if self.repair != Some(RepairStage::Sent) => {}
+            (VerifyReply::RepairNoted(Ok(())), Some(stream)) => {
+                self.repair = Some(RepairStage::Resyncing(stream.generation));
+                let reason = "an administrator has ordered a repair of the secondary's copy";
+                self.steps.push_back(VerificationStep::Resync(reason.to_owned()));
+            }
+            (VerifyReply::RepairNoted(Err(error)), _) => {
+                self.repair = None;
+                self.publish(Some(format!("the secondary cannot prepare the repair: {error}")));
+            }
+            (VerifyReply::RepairNoted(Ok(())), None) => {}
+        }
+        Ok(())
+    }
+
+    fn is_supported(&self) -> bool {
+        self.stream.is_some_and(|stream| stream.protocol >= STREAM_PROTOCOL_VERIFY)
+    }
+
+    fn can_ask(&self) -> bool {
+        self.is_supported() && self.repair.is_none()
+    }
+
+    fn ship(&mut self, request: &VerifyRequest) {
+        if self.is_supported() {
+            self.steps.push_back(VerificationStep::Ship(encode(request)));
+        }
+    }
+
+    fn stream_changed(&mut self, stream: Option<SynchronisedStream>) {
+        self.stream = stream;
+        self.verifier.interrupt();
+        self.steps.retain(|step| matches!(step, VerificationStep::News(_)));
+        let Some(SynchronisedStream { generation, .. }) = stream else {
+            self.publish(None);
+            return;
+        };
+        let period = self.node.setup.period.unwrap_or(START_DELAY);
+        self.schedule_at = self.now + period.min(START_DELAY);
+        let was_resynced = self.generation.replace(generation) != Some(generation);
+        let is_repaired = self.repair.is_some_and(
+            |stage| matches!(stage, RepairStage::Resyncing(before) if before != generation),
+        );
+        let differences = self.verifier.progress().differences();
+        if !self.is_supported() {
+            self.repair = None;
+            if !std::mem::replace(&mut self.record.is_owed, true) {
+                self.save();
+            }
+        } else if self.repair == Some(RepairStage::Sent) {
+            self.ship(&VerifyRequest::Repair(differences));
+        } else if is_repaired || was_resynced && !differences.is_empty() {
+            // Only a whole run shows whether the resync has removed the differences.
+            self.repair = None;
+            self.start(is_repaired);
+            if is_repaired {
+                self.verifier.after_repair();
+            }
+            return;
+        } else if self.verifier.is_running() && self.total.get().is_none() {
+            self.count();
+        }
+        self.tell_results();
+        self.publish(None);
+    }
+
+    fn obey(&mut self, order: VerifyOrder) -> Result<(), String> {
+        let differences = self.verifier.progress().differences();
+        let is_primary_damaged =
+            differences.iter().any(|found| found.kind == DifferenceKind::UnreadableOnPrimary);
+        let refusal = match order {
+            VerifyOrder::Stop => {
+                let was_active = self.repair.take().is_some() || self.verifier.is_running();
+                self.verifier.stop();
+                self.end(was_active.then(|| "verification was stopped".to_owned()));
+                return Ok(());
+            }
+            _ if self.repair.is_some() => return Ok(()),
+            _ if self.stream.is_none() => "the secondary is not in sync: wait for SECOND Ready",
+            _ if !self.is_supported() => "the secondary runs an older release: update it first",
+            VerifyOrder::Start if self.verifier.is_running() => {
+                self.record.is_urgent = true;
+                return Ok(());
+            }
+            VerifyOrder::Start => {
+                self.start(true);
+                return Ok(());
+            }
+            VerifyOrder::Repair if differences.is_empty() => "no difference is known",
+            VerifyOrder::Repair if is_primary_damaged => {
+                "the primary cannot read its own copy: switch over with `havre swap`, then verify \
+                 and repair again"
+            }
+            VerifyOrder::Repair => {
+                self.verifier.stop();
+                self.repair = Some(RepairStage::Sent);
+                self.ship(&VerifyRequest::Repair(differences));
+                return Ok(());
+            }
+        };
+        Err(refusal.to_owned())
+    }
+
+    fn start(&mut self, is_urgent: bool) {
+        self.verifier.start(self.node.setup.reader.beginning());
+        (self.record.is_owed, self.record.is_urgent) = (true, is_urgent);
+        self.rest_until = Instant::ZERO;
+        self.count();
+        self.save();
+        self.tell_results();
+        self.publish(None);
+    }
+
+    fn count(&mut self) {
+        self.total = Arc::default();
+        let (total, reader) = (Arc::downgrade(&self.total), Arc::clone(&self.node.setup.reader));
+        self.counter.run(move |_| {
+            let bytes = reader.size(&|| total.strong_count() > 0);
+            if let (Some(bytes), Some(total)) = (bytes, total.upgrade()) {
+                total.get_or_init(|| bytes);
+            }
+        });
+    }
+
+    fn end(&mut self, note: Option<String>) {
+        (self.record.is_owed, self.record.is_urgent) = (false, false);
+        (self.record.ended_ms, self.total) = (wall_ms(), Arc::default());
+        self.save();
+        self.tell_results();
+        self.publish(note);
+    }
+
+    /// Gives the verifier an answer, and draws the conclusions.
+    fn judging(&mut self, answer: impl FnOnce(&mut CopyVerifier)) {
+        let (was_running, open) = (self.verifier.is_running(), self.verifier.open_questions());
+        answer(&mut self.verifier);
+        if !self.record.is_urgent && self.verifier.open_questions() < open {
+            self.rest_until =
+                self.now + (self.now.since(self.asked_at) * REST_FACTOR).min(REST_MAX);
+        }
+        if was_running && !self.verifier.is_running() {
+            self.record.completed_ms = Some(wall_ms());
+            self.end(Some(result_in_words(self.verifier.progress())));
+        } else if was_running && self.now >= self.publish_at {
+            // A new difference is news, which the secondary must have before any failover.
+            let has_news = self.publish(None);
+            if has_news {
+                self.tell_results();
+            }
+            if has_news || self.now >= self.save_at {
+                self.save();
+            }
+        }
+    }
+
+    fn with_progress(&self, progress: VerifyProgress) -> VerificationRecord {
+        VerificationRecord { progress, ..self.record.clone() }
+    }
+
+    fn save(&mut self) {
+        self.save_at = self.now + SAVE_PERIOD;
+        self.node.save(self.with_progress(self.verifier.saved()));
+    }
+
+    fn tell_results(&mut self) {
+        let record = self.with_progress(self.verifier.progress().without_walk());
+        self.ship(&VerifyRequest::Results(record));
+    }
+
+    /// Returns whether the control loop had something to be told.
+    fn publish(&mut self, note: Option<String>) -> bool {
+        self.publish_at = self.now + PUBLISH_PERIOD;
+        let record = self.with_progress(self.verifier.progress().without_walk());
+        let mut report = self.node.report(&record);
+        (report.is_primary, report.bytes_total) = (true, self.total.get().copied());
+        report.activity = match self.verifier.is_running() {
+            _ if self.repair.is_some() => VerificationActivity::Repairing,
+            false => VerificationActivity::Idle,
+            true if !self.is_supported() => VerificationActivity::Paused,
+            true if self.record.is_urgent => VerificationActivity::Running,
+            true => VerificationActivity::RunningSlowly,
+        };
+        let news = self.node.news(report.differences.len(), note);
+        self.node.desk.publish(report);
+        news.map(|news| self.steps.push_back(VerificationStep::News(news))).is_some()
+    }
+}
+
+fn result_in_words(progress: &VerifyProgress) -> String {
+    match progress.differences().len() {
+        0 => format!("verification: the copies are equal ({} compared)", bytes(progress.bytes)),
+        count => {
+            format!("verification: {count} difference(s) found; `havre verify --status` lists them")
+        }
+    }
+}

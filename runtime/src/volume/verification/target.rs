@@ -1,0 +1,123 @@
+//! The secondary's half of a verification: describes what it is asked, and keeps the results.
+
+use std::{
+    fmt::Display,
+    path::{Path, PathBuf},
+    time::UNIX_EPOCH,
+};
+
+use havre_core::{effect::VolumeNews, replication::stream::ToSource};
+use havre_replication::verify::{CopyDifference, VerifiedItem, VerifyQuestion};
+
+use super::{
+    VerificationSetup,
+    message::{VerificationRecord, VerifyReply, VerifyRequest, decode, encode},
+    node::{VerifyingNode, path_of},
+};
+use crate::volume::quarantine::QuarantineRecords;
+
+const REPAIR: &str = "verification-repair";
+
+/// It must be answered after all earlier elements are carried out, and before any later one is.
+#[derive(Debug)]
+pub struct ExactQuestion {
+    number: u64,
+    pub item: VerifiedItem,
+}
+
+pub struct TargetVerification {
+    node: VerifyingNode,
+    record: VerificationRecord,
+    /// What the control loop is to be told.
+    pub news: Option<VolumeNews>,
+}
+
+impl TargetVerification {
+    pub fn new(setup: VerificationSetup) -> Self {
+        let (node, record) = VerifyingNode::new(setup);
+        let mut verification = Self { node, record, news: None };
+        verification.publish();
+        verification
+    }
+
+    fn publish(&mut self) {
+        let report = self.node.report(&self.record);
+        self.news = self.node.news(report.differences.len(), None).or(self.news.take());
+        self.node.desk.publish(report);
+    }
+
+    /// Takes the body of an element. Fails if the primary has broken the protocol.
+    pub fn take(&mut self, body: &[u8]) -> Result<Option<ExactQuestion>, String> {
+        const MALFORMED: &str = "verification: a path leads out of the replicated directory";
+        match decode(body)? {
+            VerifyRequest::Describe { number, question: VerifyQuestion { item, is_exact } } => {
+                if !item.is_well_formed() {
+                    return Err(MALFORMED.to_owned());
+                } else if is_exact {
+                    return Ok(Some(ExactQuestion { number, item }));
+                }
+                self.node.begin_read(number, item);
+            }
+            VerifyRequest::Results(record) if record == self.record => {}
+            VerifyRequest::Results(record) => {
+                self.node.save(record.clone());
+                self.record = record;
+                self.publish();
+            }
+            VerifyRequest::Repair(differences) => {
+                differences.iter().try_for_each(|it| it.place.check()).map_err(|_| MALFORMED)?;
+                let records = QuarantineRecords::at(&self.node.setup.folder);
+                self.node.writer.run(move |results| {
+                    let noted = records.write(REPAIR, &differences).map_err(|it| it.to_string());
+                    // The role may have ended meanwhile.
+                    let _ = results.send(noted);
+                });
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads on the caller's thread.
+    pub fn answer_now(&self, ExactQuestion { number, item }: ExactQuestion) -> ToSource {
+        let description = self.node.setup.reader.describe(&item);
+        ToSource::Verified(encode(&VerifyReply::Described { number, description }))
+    }
+
+    /// An answer that a thread has finished.
+    pub fn next_answer(&mut self) -> Option<ToSource> {
+        let reply = match self.node.finished_read() {
+            Some((number, description)) => VerifyReply::Described { number, description },
+            None => VerifyReply::RepairNoted(self.node.writer.result()?),
+        };
+        Some(ToSource::Verified(encode(&reply)))
+    }
+}
+
+/// The differences that an administrator wants repaired. A data path takes them when it begins to
+/// follow, because the copy is on record as inconsistent then.
+#[derive(Debug)]
+pub struct OrderedRepair {
+    pub differences: Vec<CopyDifference>,
+    /// The name of its quarantine folder.
+    pub folder: String,
+}
+
+impl OrderedRepair {
+    /// Removes the order, so that it is tried once. If the attempt is interrupted, the run that
+    /// follows the resync reports what still differs.
+    pub fn take(folder: &Path) -> Option<Self> {
+        let records = QuarantineRecords::at(folder);
+        let differences = records.read(REPAIR).ok()??;
+        records.remove(REPAIR).ok()?;
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        Some(Self { differences, folder: format!("verify-{now}") })
+    }
+
+    pub fn failure(
+        roots: &[PathBuf],
+        difference: &CopyDifference,
+        why: impl Display,
+    ) -> VolumeNews {
+        VolumeNews::Warning(format!("{} cannot be quarantined: {why}", path_of(roots, difference)))
+    }
+}
