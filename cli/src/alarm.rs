@@ -11,8 +11,9 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use havre_console::{
     alarms::{
+        api,
+        api::{AlarmTestResult, AlarmsReply, ReceiverName},
         channel::{AlarmChannel, AlarmTarget, NewAlarmChannel},
-        interface::{self, AlarmTestResult, AlarmsReply, ReceiverName},
         mail::{MailSecurity, MailTarget},
         message::utc,
         page::outcome,
@@ -122,7 +123,7 @@ impl AlarmCommand {
         let client = AdminClient::of(state_dir);
         match self {
             Self::List { json } => {
-                let all: AlarmsReply = client.get(interface::ALARMS).await?;
+                let all: AlarmsReply = client.get(api::ALARMS).await?;
                 print(&if json {
                     serde_json::to_string_pretty(&all)? + "\n"
                 } else {
@@ -131,16 +132,16 @@ impl AlarmCommand {
             }
             Self::Add(command) => {
                 let new = command.receiver()?;
-                client.post::<()>(interface::ADD, &new).await?;
+                client.post::<()>(api::ADD, &new).await?;
                 print(&format!("Saved. Try it: havre alarm test {}\n", new.name))?;
             }
             Self::Remove { name } => {
-                client.post::<()>(interface::REMOVE, &ReceiverName { name }).await?;
+                client.post::<()>(api::REMOVE, &ReceiverName { name }).await?;
                 print("Removed.\n")?;
             }
             Self::Test { name } => {
                 let all: Vec<AlarmTestResult> =
-                    client.post(interface::TEST, &ReceiverName { name }).await?;
+                    client.post(api::TEST, &ReceiverName { name }).await?;
                 print(&all.iter().map(|one| one.told(Language::En) + "\n").collect::<String>())?;
                 if all.iter().any(|one| one.failure.is_some()) {
                     return Ok(ExitCode::FAILURE);

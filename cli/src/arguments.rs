@@ -9,8 +9,8 @@ use clap::{
 use havre_runtime::system::host;
 
 use crate::{
-    KillArgs, SelftestArgs, alarm, checks, cluster, config, console, daemon, documents, evacuate,
-    farm, help, log, module, order, quarantine, selftest, setup, snapshot, state, text, verify,
+    KillArgs, SelftestArgs, alarm, checks, cluster, command, config, console, daemon, documents,
+    evacuate, farm, help, log, module, quarantine, selftest, setup, snapshot, state, text, verify,
     volume, wait, witness,
 };
 
@@ -53,8 +53,8 @@ pub(crate) enum CommandArguments {
     Cluster(cluster::ClusterCommand),
     /// Write and install modules, apply their configuration, list them.
     #[command(subcommand)]
-    Module(module::ModuleCommand),
-    /// Check configuration files.
+    Module(module::ModuleSubcommand),
+    /// Check configuration files, or show the settings in effect.
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Make, enlarge and list virtual disks: whole ones, and those beneath directories on Windows.
@@ -62,7 +62,7 @@ pub(crate) enum CommandArguments {
     Volume(volume::VolumeCommand),
     /// Start a module; its role follows from the data.
     #[command(after_help = "Examples:\n  havre start -m mymodule\n  havre start --all")]
-    Start(order::OrderArgs),
+    Start(command::ModuleCommandArgs),
     /// Start a module as primary: its data are taken as right.
     #[command(
         after_help = "Needed once, on the node whose data are right, when a module is new. Later \
@@ -71,18 +71,18 @@ pub(crate) enum CommandArguments {
         Examples:\n  havre prim -m mymodule\n  havre prim --force -m mymodule    \
         accept a half-copied copy too"
     )]
-    Prim(order::PrimArgs),
+    Prim(command::PrimArgs),
     /// Start a module as secondary. It waits for its primary if need be.
     #[command(after_help = "Example: havre second -m mymodule")]
-    Second(order::FullArgs),
+    Second(command::FullArgs),
     /// Stop a module: application, virtual address and replication.
     #[command(after_help = "Examples:\n  havre stop -m mymodule\n  havre stop --all\n  \
         havre -H \"*\" stop -m mymodule    the primary first, both copies equal")]
-    Stop(order::OrderArgs),
+    Stop(command::ModuleCommandArgs),
     /// Stop every module of this node, and wait until all are stopped.
     #[command(after_help = "Those with boot=\"auto\" start again with the daemon.\n\
         Example: havre shutdown\nExit code 0: all are stopped, 2: not within the time.")]
-    Shutdown(order::ShutdownArgs),
+    Shutdown(command::ShutdownArgs),
     /// Empty this node before a reboot: move its applications away, and stop its modules.
     #[command(after_help = evacuate::EXAMPLES)]
     Evacuate(evacuate::EvacuateArgs),
@@ -92,16 +92,16 @@ pub(crate) enum CommandArguments {
         after_help = "Examples:\n  havre swap -m mymodule\n  \
         havre swap --all    every module that is primary here goes to the other node"
     )]
-    Swap(order::OrderArgs),
+    Swap(command::ModuleCommandArgs),
     /// Stop and start the application in place, without failover.
     #[command(after_help = "Example: havre restart -m mymodule")]
-    Restart(order::OrderArgs),
+    Restart(command::ModuleCommandArgs),
     /// Stop a module and start it again; a primary thereby fails over.
     #[command(after_help = "Example: havre stopstart -m mymodule")]
-    Stopstart(order::OrderArgs),
+    Stopstart(command::ModuleCommandArgs),
     /// Stop a module even if its scripts fail or hang.
     #[command(after_help = "Example: havre forcestop -m mymodule")]
-    Forcestop(order::OrderArgs),
+    Forcestop(command::ModuleCommandArgs),
     /// Show the state of a resource.
     #[command(after_help = checks::GET_EXAMPLES)]
     Get(checks::GetArgs),

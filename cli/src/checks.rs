@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use havre_core::{
     checks_record::{LoopStatus, MaintenanceSwitch, SwitchPositions},
-    resource::{ResourceName, ResourceState, ResourceStatus},
+    resource::{ResourceError, ResourceName, ResourceState, ResourceStatus},
     status::ModuleStatus,
     time::Instant,
 };
@@ -134,9 +134,9 @@ struct ResourceSelector {
 }
 
 impl FromStr for ResourceSelector {
-    type Err = String;
+    type Err = ResourceError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ResourceError> {
         let remote = text.strip_prefix("remote.");
         Ok(Self { name: remote.unwrap_or(text).parse()?, remote: remote.is_some() })
     }
@@ -194,7 +194,7 @@ pub(super) fn switch(
 }
 
 /// Reads or changes the loop guard; the exit code says whether the limit is reached.
-pub(super) fn loop_guard(
+pub(super) fn restart_limit(
     target: &DaemonTarget,
     args: &LoopArgs,
     verb: LoopCommand,
@@ -202,14 +202,14 @@ pub(super) fn loop_guard(
     let asked = with_client(target, async |client| {
         let name = meant(&client, &args.module).await?;
         Ok((
-            client.loop_guard(&name, verb, args.identity.as_deref()).await?,
+            client.restart_limit(&name, verb, args.identity.as_deref()).await?,
             client.status().await?.now,
         ))
     });
     match asked {
-        Ok((guard, now)) => {
-            print(&format!("{}\n", detections(&guard, now)))?;
-            let reached = guard.reached && verb != LoopCommand::ResetLoop;
+        Ok((restart_limit, now)) => {
+            print(&format!("{}\n", detections(&restart_limit, now)))?;
+            let reached = restart_limit.reached && verb != LoopCommand::ResetLoop;
             Ok(ExitCode::from(if reached { REACHED } else { 0 }))
         }
         // An exit code 1 would say that the limit is reached.
@@ -221,15 +221,15 @@ pub(super) fn loop_guard(
 }
 
 /// `2 of 3 detections, the window ends in 23 h`
-pub(super) fn detections(guard: &LoopStatus, now: Instant) -> String {
-    let mut text = format!("{} of {} detections", guard.count, guard.max);
-    if guard.reached {
+pub(super) fn detections(restart_limit: &LoopStatus, now: Instant) -> String {
+    let mut text = format!("{} of {} detections", restart_limit.count, restart_limit.max);
+    if restart_limit.reached {
         text += ", the limit is reached";
     }
-    if let Some(until) = guard.until {
+    if let Some(until) = restart_limit.until {
         text += &format!(", the window ends in {}", state::span(until.since(now)));
     }
-    if let Some(at) = guard.retry_at {
+    if let Some(at) = restart_limit.retry_at {
         text += &format!(", starts again in {}", state::span(at.since(now)));
     }
     text

@@ -1,5 +1,7 @@
 //! `havre config check`: every finding of every file, with its place and its remedy.
 
+mod show;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -63,10 +65,28 @@ pub(super) enum ConfigCommand {
         #[arg(long, conflicts_with = "module")]
         system: Option<HostSystem>,
     },
+    /// Show the settings with which this node runs its modules, defaults included.
+    #[command(
+        after_help = "Macros are expanded. The values of <var> are hidden, because they may \
+        be passwords.\nExamples:\n  havre config show\n  havre config show mymodule --json"
+    )]
+    Show {
+        /// Only this module.
+        #[arg(short = 'm', long = "module", value_name = "AM")]
+        module: Option<String>,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 pub(super) fn run(dir: &Path, command: ConfigCommand) -> Result<ExitCode> {
-    let ConfigCommand::Check { files, module, json, run_scripts, system } = command;
+    let (files, module, json, run_scripts, system) = match command {
+        ConfigCommand::Show { module, json } => return show::run(dir, module.as_deref(), json),
+        ConfigCommand::Check { files, module, json, run_scripts, system } => {
+            (files, module, json, run_scripts, system)
+        }
+    };
     if let Some(module) = module {
         return dry_run(dir, &module, json, run_scripts);
     }
@@ -147,6 +167,7 @@ fn confcheck(dir: &Path, module: &InstalledModule, run: bool) -> (String, Option
         severity: Severity::Error,
         message,
         remedy: "correct what it names".to_owned(),
+        ..Diagnostic::default()
     });
     (report.lines.iter().map(|line| format!("{line}\n")).collect(), refusal)
 }
@@ -231,22 +252,23 @@ fn check(dir: &Path, files: &[PathBuf], system: HostSystem) -> Result<Vec<Diagno
     };
     let around = ModuleSurroundings::without_neighbours(system, Some(&cluster));
     for (file, text) in modules {
-        findings.extend(check_module(dir, (&file, &text), &cluster, &around));
+        findings.extend(check_module(dir, &file, &text, &cluster, &around));
     }
     Ok(findings)
 }
 
 pub(super) fn check_module(
     dir: &Path,
-    (file, text): (&Path, &str),
+    file: &Path,
+    text: &str,
     cluster: &ClusterConfig,
     around: &ModuleSurroundings<'_>,
 ) -> Vec<Diagnostic> {
     let environment = environment(dir, &module_of(file));
     let parse = || config::module::parse(file, text, cluster, &environment);
-    match release::parsed((file, text), parse) {
+    match release::parsed(file, text, parse) {
         Ok(parsed) => {
-            let mut found = around.check((file, text), &parsed.value, parsed.notices);
+            let mut found = around.check(file, text, &parsed.value, parsed.notices);
             found.extend(syncfs_is_no_barrier(file, &parsed.value, around.system));
             found
         }
@@ -265,6 +287,7 @@ fn two_primaries(file: &Path, cluster: &ClusterConfig) -> Option<Diagnostic> {
                   primary, and what one of them writes is lost"
             .to_owned(),
         remedy: "add <witness addr=\"...\"/>, a third machine".to_owned(),
+        ..Diagnostic::default()
     };
     cluster.witness.is_none().then_some(told)
 }
@@ -286,6 +309,7 @@ fn syncfs_is_no_barrier(
             .to_owned(),
         remedy: "let the application and its scripts call fsync(2) or `sync FILE`, as databases do"
             .to_owned(),
+        ..Diagnostic::default()
     })
 }
 

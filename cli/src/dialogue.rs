@@ -34,7 +34,8 @@ impl Dialogue {
     /// Asks until `read` takes the answer. `option` is how a script gives it.
     pub fn until<T, E: Display>(
         self,
-        (question, option): (&str, &str),
+        question: &str,
+        option: &str,
         usual: &str,
         read: impl Fn(&str) -> Result<T, E>,
     ) -> Result<T> {

@@ -65,7 +65,7 @@ pub(super) fn config(
         match client.status().await {
             Ok(_) => {}
             Err(ClientError::NotRunning(_)) if here_alone => {
-                return alone(dir, modules, (name, &outlook.module), cluster);
+                return alone(dir, modules, name, &outlook.module, cluster);
             }
             Err(error @ ClientError::NotRunning(_)) => {
                 bail!("nothing was changed: {error}\n  (on this node only, without it: --local)")
@@ -88,7 +88,8 @@ pub(super) fn config(
 fn alone(
     dir: &Path,
     modules: &ModuleFolders,
-    (name, module): (&str, &InstalledModule),
+    name: &str,
+    module: &InstalledModule,
     cluster: &ClusterConfig,
 ) -> Result<()> {
     let checked = setup::run(dir, module, &[SetupScript::Confcheck]);

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use havre_core::{
     config::module::BootPolicy,
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{DrainState, ModuleStatus, NodeStatus, State},
 };
 use havre_runtime::{
@@ -110,7 +110,7 @@ async fn leave(client: &AdminClient, name: &str, args: &EvacuateArgs) -> Result<
         // The other members may have left meanwhile.
         survey(client).await?.departure_of(name)?;
     }
-    client.give(name, ModuleOrder::Stop, None).await?;
+    client.give(name, ModuleCommand::Stop, None).await?;
     let stopped = |module: &ModuleStatus| has_reached(module, &[State::Stop]);
     let here = watch(client, name, args.timeout, stopped).await?;
     ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
@@ -136,7 +136,7 @@ async fn leave(client: &AdminClient, name: &str, args: &EvacuateArgs) -> Result<
 async fn drain(client: &AdminClient, name: &str, seconds: u64) -> Result<()> {
     let state = |module: &ModuleStatus| module.farm.as_ref().map(|farm| farm.drain);
     if state(&client.module_status(name).await?) == Some(DrainState::No) {
-        client.give(name, ModuleOrder::Drain { stop: false }, None).await?;
+        client.give(name, ModuleCommand::Drain { stop: false }, None).await?;
     }
     let last = watch(client, name, seconds, |now| state(now) != Some(DrainState::Under)).await?;
     match last.farm.filter(|farm| farm.drain == DrainState::Under && farm.connections > 0) {

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{DrainState, FarmStatus},
 };
 use havre_runtime::{api::client::AdminClient, terminal::print};
@@ -64,7 +64,7 @@ pub(super) fn run(target: &DaemonTarget, command: &FarmCommand) -> Result<ExitCo
         FarmCommand::Explain(args) => explain::run(target, args),
         FarmCommand::Drain(args) => on(target, args.node.as_deref(), async |client| {
             let name = meant(&client, &args.module).await?;
-            client.give(&name, ModuleOrder::Drain { stop: args.stop }, None).await?;
+            client.give(&name, ModuleCommand::Drain { stop: args.stop }, None).await?;
             match args.wait {
                 Some(seconds) => until_empty(&client, &name, seconds).await,
                 None => {
@@ -75,7 +75,7 @@ pub(super) fn run(target: &DaemonTarget, command: &FarmCommand) -> Result<ExitCo
         }),
         FarmCommand::Undrain(args) => on(target, args.node.as_deref(), async |client| {
             let name = meant(&client, &args.module).await?;
-            client.give(&name, ModuleOrder::Undrain, None).await?;
+            client.give(&name, ModuleCommand::Undrain, None).await?;
             Ok(ExitCode::SUCCESS)
         }),
     }

@@ -3,13 +3,15 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use havre_core::effect::ModuleOrder;
+use havre_core::effect::ModuleCommand;
 use havre_runtime::terminal::{self, print};
 
 use super::{
-    CommandArguments, DaemonTarget, FAILURE, complain,
-    module::ModuleCommand,
-    order::{self, OrderArgs},
+    CommandArguments, DaemonTarget, FAILURE,
+    command::{self, ModuleCommandArgs},
+    complain,
+    config::ConfigCommand,
+    module::ModuleSubcommand,
     together,
 };
 
@@ -53,10 +55,10 @@ impl CommandArguments {
             | Self::Level { .. }
             | Self::Logsave(_) => return None,
             Self::Module(command) if command.can_be_remote() => return None,
-            Self::Module(ModuleCommand::Install { .. }) => {
+            Self::Module(ModuleSubcommand::Install { .. }) => {
                 "install it on one node, and `havre module config -m AM` brings it to all of them"
             }
-            Self::Config(_) => {
+            Self::Config(ConfigCommand::Check { .. }) => {
                 "`havre module config -m AM` checks on every node before it changes any"
             }
             Self::Snapshot(_) => "it reads the files of its node: give it there",
@@ -95,16 +97,18 @@ pub(super) fn on_several(
     here: &DaemonTarget,
     nodes: &[String],
 ) -> Option<Result<ExitCode>> {
-    let order = |args: &OrderArgs, order| Some(together::give(here, nodes, args, order));
+    let module_command = |args: &ModuleCommandArgs, module_command| {
+        Some(together::give(here, nodes, args, module_command))
+    };
     let refused = |why: &str| Some(Err(anyhow::Error::msg(why.to_owned())));
     match command {
-        CommandArguments::Start(args) => order(args, ModuleOrder::Start),
-        CommandArguments::Stop(args) => order(args, ModuleOrder::Stop),
-        CommandArguments::Swap(args) => order(args, ModuleOrder::Swap),
-        CommandArguments::Restart(args) => order(args, ModuleOrder::Restart),
-        CommandArguments::Stopstart(args) => order(args, ModuleOrder::StopStart),
-        CommandArguments::Forcestop(args) => order(args, ModuleOrder::ForceStop),
-        CommandArguments::Shutdown(args) => Some(order::shutdown(here, nodes, args)),
+        CommandArguments::Start(args) => module_command(args, ModuleCommand::Start),
+        CommandArguments::Stop(args) => module_command(args, ModuleCommand::Stop),
+        CommandArguments::Swap(args) => module_command(args, ModuleCommand::Swap),
+        CommandArguments::Restart(args) => module_command(args, ModuleCommand::Restart),
+        CommandArguments::Stopstart(args) => module_command(args, ModuleCommand::StopStart),
+        CommandArguments::Forcestop(args) => module_command(args, ModuleCommand::ForceStop),
+        CommandArguments::Shutdown(args) => Some(command::shutdown(here, nodes, args)),
         CommandArguments::Prim(_) => refused(
             "prim is for one node, whose data are taken as right: name it with -H, and give \
              `second` or `start` on the other",

@@ -8,6 +8,7 @@ mod alarm;
 mod arguments;
 mod checks;
 mod cluster;
+mod command;
 mod config;
 mod console;
 mod daemon;
@@ -24,7 +25,6 @@ pub mod linux;
 mod log;
 mod lone;
 mod module;
-mod order;
 mod quarantine;
 mod safekit;
 mod selftest;
@@ -47,7 +47,7 @@ use std::{
 };
 
 use anyhow::{Result, bail};
-use havre_core::{checks_record::MaintenanceSwitch, effect::ModuleOrder};
+use havre_core::{checks_record::MaintenanceSwitch, effect::ModuleCommand};
 use havre_runtime::{
     api::{client::AdminClient, routes::checks::LoopCommand},
     events::trace,
@@ -100,7 +100,7 @@ pub trait Commands {
     }
 
     /// `havre holder`, which only the daemon starts; `args` are the words after it.
-    fn holder(&self, _args: &[OsString]) -> Result<ExitCode> {
+    fn descriptor_store(&self, _args: &[OsString]) -> Result<ExitCode> {
         bail!("`havre holder` exists on Linux only")
     }
 }
@@ -115,7 +115,7 @@ pub fn run<C: Commands>(commands: &C, words: impl IntoIterator<Item = OsString>)
     let words = match safekit::translated(words) {
         Ok(words) => words,
         Err(why) => {
-            complain(&why);
+            complain(&why.to_string());
             return ExitCode::from(USAGE);
         }
     };
@@ -146,7 +146,7 @@ fn execute<C: Commands>(commands: &C, cli: CommandLine) -> Result<ExitCode> {
             | CommandArguments::Setup(_)
             | CommandArguments::Console(_)
             | CommandArguments::Alarm(_)
-            | CommandArguments::Module(module::ModuleCommand::Install { .. })
+            | CommandArguments::Module(module::ModuleSubcommand::Install { .. })
     ) {
         commands.prepare(&cli.state_dir)?;
     }
@@ -198,7 +198,7 @@ fn execute_locally<C: Commands>(
         CommandArguments::Kill(args) => commands.kill(&args),
         CommandArguments::Completions(args) => documents::completions(&args),
         CommandArguments::Selftest(args) => commands.selftest(&args),
-        CommandArguments::Holder(args) => commands.holder(&args.words),
+        CommandArguments::Holder(args) => commands.descriptor_store(&args.words),
         CommandArguments::CountFiles(scan) => Ok(scan.print().map(|()| ExitCode::SUCCESS)?),
         #[cfg(all(target_os = "linux", feature = "lab"))]
         CommandArguments::Demo(args) => havre_lab::demo::run(&args),
@@ -216,19 +216,21 @@ fn execute_locally<C: Commands>(
 
 /// Runs a command that the daemon of any node can carry out.
 fn execute_on(command: &CommandArguments, target: &DaemonTarget) -> Result<ExitCode> {
-    let order = |args: &order::OrderArgs, order| together::give(target, &[], args, order);
+    let module_command = |args: &command::ModuleCommandArgs, module_command| {
+        together::give(target, &[], args, module_command)
+    };
     match command {
         CommandArguments::Module(command) => module::run(target, command.clone(), None),
-        CommandArguments::Start(args) => order(args, ModuleOrder::Start),
-        CommandArguments::Prim(args) => order::prim(target, args),
-        CommandArguments::Second(args) => order::second(target, args),
-        CommandArguments::Stop(args) => order(args, ModuleOrder::Stop),
-        CommandArguments::Shutdown(args) => order::shutdown(target, &[], args),
+        CommandArguments::Start(args) => module_command(args, ModuleCommand::Start),
+        CommandArguments::Prim(args) => command::prim(target, args),
+        CommandArguments::Second(args) => command::second(target, args),
+        CommandArguments::Stop(args) => module_command(args, ModuleCommand::Stop),
+        CommandArguments::Shutdown(args) => command::shutdown(target, &[], args),
         CommandArguments::Evacuate(args) => evacuate::run(target, args),
-        CommandArguments::Swap(args) => order(args, ModuleOrder::Swap),
-        CommandArguments::Restart(args) => order(args, ModuleOrder::Restart),
-        CommandArguments::Stopstart(args) => order(args, ModuleOrder::StopStart),
-        CommandArguments::Forcestop(args) => order(args, ModuleOrder::ForceStop),
+        CommandArguments::Swap(args) => module_command(args, ModuleCommand::Swap),
+        CommandArguments::Restart(args) => module_command(args, ModuleCommand::Restart),
+        CommandArguments::Stopstart(args) => module_command(args, ModuleCommand::StopStart),
+        CommandArguments::Forcestop(args) => module_command(args, ModuleCommand::ForceStop),
         CommandArguments::Get(args) => checks::get(target, args),
         CommandArguments::Set(args) => checks::set(target, args),
         CommandArguments::Errd(command) => checks::errd(target, command),
@@ -237,12 +239,14 @@ fn execute_on(command: &CommandArguments, target: &DaemonTarget) -> Result<ExitC
             checks::switch(target, args, MaintenanceSwitch::Failover)
         }
         CommandArguments::Boot(args) => checks::switch(target, args, MaintenanceSwitch::Boot),
-        CommandArguments::Incloop(args) => checks::loop_guard(target, args, LoopCommand::IncLoop),
+        CommandArguments::Incloop(args) => {
+            checks::restart_limit(target, args, LoopCommand::IncLoop)
+        }
         CommandArguments::Resetloop(args) => {
-            checks::loop_guard(target, args, LoopCommand::ResetLoop)
+            checks::restart_limit(target, args, LoopCommand::ResetLoop)
         }
         CommandArguments::Checkloop(args) => {
-            checks::loop_guard(target, args, LoopCommand::CheckLoop)
+            checks::restart_limit(target, args, LoopCommand::CheckLoop)
         }
         CommandArguments::Farm(command) => farm::run(target, command),
         CommandArguments::Verify(args) => verify::run(target, args),

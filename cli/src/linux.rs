@@ -5,8 +5,8 @@ use std::{ffi::OsString, path::Path, process::ExitCode};
 use anyhow::{Context, Result, bail};
 use havre_linux::{
     daemon::platform,
-    process::{guard, probe},
-    storage::{holder, image},
+    process::{probe, watchdog},
+    storage::{descriptor_store, image},
 };
 use havre_runtime::{terminal, volume::block::ImageOpener};
 
@@ -17,7 +17,7 @@ pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     // The program starts itself with these hidden commands, as a helper process.
     let own = match arguments.first().and_then(|word| word.to_str()) {
-        Some(guard::COMMAND) => guard::run(&arguments[1..]),
+        Some(watchdog::COMMAND) => watchdog::run(&arguments[1..]),
         #[cfg(feature = "lab")]
         Some(word) if let Some(run) = havre_lab::helpers::named(word) => run(&arguments[1..]),
         _ => return crate::main(&LinuxCommands),
@@ -45,15 +45,16 @@ impl Commands for LinuxCommands {
 
     fn kill(&self, args: &KillArgs) -> Result<ExitCode> {
         let found = probe::signal(&args.name, args.argregex.as_deref(), args.level);
-        for (pid, line) in found.map_err(anyhow::Error::msg)? {
+        for (pid, line) in found? {
             println!("{pid} {}", terminal::line(&line));
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    fn holder(&self, args: &[OsString]) -> Result<ExitCode> {
+    fn descriptor_store(&self, args: &[OsString]) -> Result<ExitCode> {
         let [socket] = args else { bail!("holder: started by the daemon only") };
-        holder::run(Path::new(socket)).with_context(|| Path::new(socket).display().to_string())?;
+        descriptor_store::run(Path::new(socket))
+            .with_context(|| Path::new(socket).display().to_string())?;
         Ok(ExitCode::SUCCESS)
     }
 }

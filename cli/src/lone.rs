@@ -37,7 +37,7 @@ pub(super) fn check(
         let primary = named(&whole, &["service"], "defaultprim");
         nodes.extend(primary.into_iter().filter(|name| name != "alone"));
         if let Some(cluster) = imagined(&lans, &nodes, text.contains("\"lease\"")) {
-            findings.extend(check_module(state_dir, (file, text), &cluster, &around));
+            findings.extend(check_module(state_dir, file, text, &cluster, &around));
         }
         findings.push(not_checked(file, &lans, &nodes));
     }
@@ -114,6 +114,7 @@ fn not_checked(file: &Path, lans: &BTreeSet<String>, nodes: &BTreeSet<String>) -
         severity: Severity::Notice,
         message: format!("not checked without a cluster.xml: {}", what.join(", ")),
         remedy: "give the cluster.xml too, or run this on a member of the cluster".to_owned(),
+        ..Diagnostic::default()
     }
 }
 

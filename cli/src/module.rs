@@ -30,7 +30,7 @@ use super::{
 };
 
 #[derive(Debug, Clone, Subcommand)]
-pub(super) enum ModuleCommand {
+pub(super) enum ModuleSubcommand {
     /// Write a module for an application of your own, or a copy of a module to edit.
     #[command(after_help = new::EXAMPLES)]
     New(Box<new::NewModuleArgs>),
@@ -127,6 +127,15 @@ pub(super) enum ModuleCommand {
         #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
         module: String,
     },
+    /// Remove a stopped module from this node: `deconfig` and `uninstall` in one step.
+    #[command(after_help = "The application's data stay, and a package of the module is kept in \
+        `backup`.\nExamples:\n  havre module remove mymodule\n  \
+        havre -H \"*\" stop mymodule && havre -H \"*\" module remove mymodule")]
+    Remove {
+        /// Name of the module.
+        #[arg(short = 'm', long = "module", value_name = "AM")]
+        module: String,
+    },
     /// List the installed modules.
     #[command(after_help = "Example: havre module list")]
     List,
@@ -139,7 +148,7 @@ pub(super) enum ModuleCommand {
     },
 }
 
-impl ModuleCommand {
+impl ModuleSubcommand {
     /// Whether `-H` names the nodes that get the configuration, not nodes that run the command.
     pub(super) const fn goes_to_nodes(&self) -> bool {
         matches!(self, Self::Config { .. } | Self::Export { .. })
@@ -147,47 +156,50 @@ impl ModuleCommand {
 
     /// Whether another node's daemon can do it.
     pub(super) const fn can_be_remote(&self) -> bool {
-        matches!(self, Self::List | Self::Deconfig { .. } | Self::Uninstall { .. })
+        matches!(
+            self,
+            Self::List | Self::Deconfig { .. } | Self::Uninstall { .. } | Self::Remove { .. }
+        )
     }
 }
 
-/// `nodes` are those of `-H`, for commands of which [`ModuleCommand::goes_to_nodes`] is true.
+/// `nodes` are those of `-H`, for commands of which [`ModuleSubcommand::goes_to_nodes`] is true.
 pub(super) fn run(
     target: &DaemonTarget,
-    command: ModuleCommand,
+    command: ModuleSubcommand,
     nodes: Option<Vec<String>>,
 ) -> Result<ExitCode> {
     let dir = target.state_dir.as_path();
     let modules = ModuleFolders::of(dir);
     match command {
-        ModuleCommand::New(args) => new::run(dir, *args)?,
-        ModuleCommand::Install { module, id, mut set, set_file, from } => {
+        ModuleSubcommand::New(args) => new::run(dir, *args)?,
+        ModuleSubcommand::Install { module, id, mut set, set_file, from } => {
             if let Some(file) = set_file {
                 set.extend(install::assignments(&file)?);
             }
-            install::run(dir, &modules, (module, &from), (id, &set))?;
+            install::run(dir, module, &from, id, &set)?;
         }
-        ModuleCommand::Config { module, local } => {
+        ModuleSubcommand::Config { module, local } => {
             let scope =
                 if local { ConfigurationScope::Here } else { ConfigurationScope::of(nodes) };
             distribute::config(dir, &modules, &module, scope)?;
         }
-        ModuleCommand::Export { module } => {
+        ModuleSubcommand::Export { module } => {
             distribute::config(dir, &modules, &module, ConfigurationScope::of(nodes))?;
         }
-        ModuleCommand::Deconfig { module } => deconfig(target, &modules, &module)?,
-        ModuleCommand::Package { from: Some(from), file, .. } => {
+        ModuleSubcommand::Deconfig { module } => deconfig(target, &modules, &module)?,
+        ModuleSubcommand::Package { from: Some(from), file, .. } => {
             let packed = Package::of_folder(&from);
             let mut packed = packed.with_context(|| from.display().to_string())?;
             packed.files.retain(|path, _| path != "id");
             package(&packed, &file)?;
         }
-        ModuleCommand::Package { module, file, .. } => {
+        ModuleSubcommand::Package { module, file, .. } => {
             let (_, packed) = modules.pack(&module.context("name the module with -m")?)?;
             package(&packed, &file)?;
         }
-        ModuleCommand::Restore { module, list: true, .. } => list_earlier(&modules, &module)?,
-        ModuleCommand::Restore { module, label, .. } => {
+        ModuleSubcommand::Restore { module, list: true, .. } => list_earlier(&modules, &module)?,
+        ModuleSubcommand::Restore { module, label, .. } => {
             let cluster = ClusterMembership::load(dir)?;
             let (restored, earlier) =
                 modules.restore(&module, label.as_deref(), cluster.config())?;
@@ -198,26 +210,41 @@ pub(super) fn run(
                 earlier.label
             ))?;
         }
-        ModuleCommand::Uninstall { module } => {
-            check_name(&module)?;
-            let kept = match &target.node {
-                None => modules.uninstall(&module)?.display().to_string(),
-                Some(_) => {
-                    with_client(target, async |client| Ok(client.uninstall(&module).await?.kept))?
-                }
-            };
-            print(&format!("module {module} removed; kept as {kept}\n"))?;
+        ModuleSubcommand::Uninstall { module } => uninstall(target, &modules, &module)?,
+        ModuleSubcommand::Remove { module } => {
+            if is_configured(target, &modules, &module)? {
+                deconfig(target, &modules, &module)?;
+            }
+            uninstall(target, &modules, &module)?;
         }
-        ModuleCommand::List => list(target, &modules)?,
-        ModuleCommand::Getports { module } => ports(dir, &modules, &module)?,
+        ModuleSubcommand::List => list(target, &modules)?,
+        ModuleSubcommand::Getports { module } => ports(dir, &modules, &module)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// `NAME=VALUE`.
-fn assignment(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+fn assignment(text: &str) -> Result<(String, String)> {
+    let (name, value) = text.split_once('=').context("write NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
+}
+
+fn is_configured(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Result<bool> {
+    if target.node.is_none() {
+        return Ok(modules.is_active(name));
+    }
+    with_client(target, async |client| {
+        Ok(client.status().await?.node.modules.iter().any(|module| module.name == name))
+    })
+}
+
+fn uninstall(target: &DaemonTarget, modules: &ModuleFolders, module: &str) -> Result<()> {
+    check_name(module)?;
+    let kept = match &target.node {
+        None => modules.uninstall(module)?.display().to_string(),
+        Some(_) => with_client(target, async |client| Ok(client.uninstall(module).await?.kept))?,
+    };
+    print(&format!("module {module} removed; kept as {kept}\n"))
 }
 
 fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Result<()> {

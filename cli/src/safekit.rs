@@ -5,6 +5,8 @@
 
 use std::ffi::OsString;
 
+use anyhow::{Result, bail};
+
 /// Options that stand before a command and take a value.
 const WITH_VALUE: [&str; 3] = ["-H", "--hosts", "--state-dir"];
 
@@ -79,9 +81,7 @@ pub(super) const NOT_OFFERED: [(&[&str], &str); 22] = [
 ///
 /// # Errors
 /// It is a command of SafeKit that is not offered: why, and what to use instead.
-pub(super) fn translated(
-    words: impl IntoIterator<Item = OsString>,
-) -> Result<Vec<OsString>, String> {
+pub(super) fn translated(words: impl IntoIterator<Item = OsString>) -> Result<Vec<OsString>> {
     let mut words: Vec<OsString> = words.into_iter().collect();
     if let Some(last) = words.last_mut().filter(|last| cfg!(windows) && *last == "/?") {
         *last = "--help".into();
@@ -106,7 +106,7 @@ pub(super) fn translated(
     }
     let begins = |theirs: &[&str]| (0..theirs.len()).all(|n| word(&words, at + n, theirs[n]));
     if let Some((theirs, why)) = NOT_OFFERED.iter().find(|(theirs, _)| begins(theirs)) {
-        return Err(format!("`safekit {}` is not offered: {why}", theirs.join(" ")));
+        bail!("`safekit {}` is not offered: {why}", theirs.join(" "));
     }
     if let Some((theirs, ours)) = SPELLINGS.iter().find(|(theirs, _)| begins(theirs)) {
         words.splice(at..at + theirs.len(), ours.iter().map(OsString::from));
@@ -148,7 +148,7 @@ pub(super) fn section() -> String {
 mod tests {
     use super::*;
 
-    fn in_ours(line: &str) -> Result<String, String> {
+    fn in_ours(line: &str) -> Result<String> {
         let words = translated(line.split(' ').map(OsString::from))?;
         let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
         Ok(words.join(" "))
@@ -177,7 +177,7 @@ mod tests {
                 "safekit kill --name=java --argregex=-name.x --level=9",
             ),
         ] {
-            assert_eq!(in_ours(theirs).as_deref(), Ok(ours));
+            assert_eq!(in_ours(theirs).expect(theirs), ours);
         }
     }
 
@@ -193,17 +193,17 @@ mod tests {
             "havre get -r custom.x",
             "havre --help",
         ] {
-            assert_eq!(in_ours(line).as_deref(), Ok(line));
+            assert_eq!(in_ours(line).expect(line), line);
         }
     }
 
     #[test]
     fn what_is_not_offered_is_refused_with_the_reason() {
-        let refused = in_ours("safekit -H * -G").expect_err("not offered");
+        let refused = in_ours("safekit -H * -G").expect_err("not offered").to_string();
         assert!(refused.starts_with("`safekit -G` is not offered") && refused.contains("cluster"));
         for (theirs, why) in NOT_OFFERED {
             let refused = in_ours(&format!("safekit {} -m AM", theirs.join(" ")));
-            assert!(refused.expect_err("not offered").ends_with(why));
+            assert!(refused.expect_err("not offered").to_string().ends_with(why));
         }
     }
 

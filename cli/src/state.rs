@@ -5,7 +5,7 @@ use std::{io::IsTerminal, process::ExitCode, time::Duration};
 use anyhow::Result;
 use clap::Args;
 use havre_core::{
-    status::{ModuleStatus, Phase, ResyncProgress, State, StateReason, WaitReason},
+    status::{ModuleStatus, Phase, ReasonCode, ResyncProgress, State, WaitReason},
     time::Instant,
 };
 use havre_runtime::{
@@ -65,7 +65,8 @@ pub(super) fn run(target: &DaemonTarget, args: &StateArgs) -> Result<ExitCode> {
         };
         let brief = args.level || args.quiet;
         let verdicts = if brief { Vec::new() } else { verdict::ask(&client).await };
-        show(snapshot, verdicts, name.as_deref(), args)
+        let console = if brief { None } else { verdict::console(&client, &snapshot).await };
+        show(NodeState { snapshot, verdicts, console }, name.as_deref(), args)
     });
     match shown {
         Err(error) if args.quiet => {
@@ -76,12 +77,18 @@ pub(super) fn run(target: &DaemonTarget, args: &StateArgs) -> Result<ExitCode> {
     }
 }
 
-fn show(
-    mut snapshot: NodeSnapshot,
-    mut verdicts: Vec<ModuleVerdict>,
-    name: Option<&str>,
-    args: &StateArgs,
-) -> Result<ExitCode> {
+/// Everything that `havre state` shows.
+#[derive(serde::Serialize)]
+struct NodeState {
+    #[serde(flatten)]
+    snapshot: NodeSnapshot,
+    verdicts: Vec<ModuleVerdict>,
+    /// The URL of this node's web console.
+    console: Option<String>,
+}
+
+fn show(mut state: NodeState, name: Option<&str>, args: &StateArgs) -> Result<ExitCode> {
+    let NodeState { snapshot, verdicts, .. } = &mut state;
     if let Some(name) = name {
         let known: Vec<String> = snapshot.node.modules.iter().map(|m| m.name.clone()).collect();
         snapshot.node.modules.retain(|module| module.name == name);
@@ -91,15 +98,20 @@ fn show(
         }
     }
     verdicts.retain(|verdict| snapshot.node.modules.iter().any(|m| m.name == verdict.name));
+    let NodeState { snapshot, verdicts, console } = &state;
     if args.json {
-        print(&(verdict::json(&snapshot, &verdicts)? + "\n"))?;
+        print(&(serde_json::to_string_pretty(&state)? + "\n"))?;
     } else if args.level {
         let words: String =
             snapshot.node.modules.iter().map(|m| format!("{} {}\n", m.state, m.phase)).collect();
         print(&words)?;
     } else if !args.quiet {
         let colours = std::io::stdout().is_terminal();
-        print_verbatim(&text_of(&snapshot, &verdicts, args.verbose, colours))?;
+        let mut text = text_of(snapshot, verdicts, args.verbose, colours);
+        if let Some(url) = console {
+            line(&mut text, format_args!("console          {url}"));
+        }
+        print_verbatim(&text)?;
     }
     match (&snapshot.node.modules[..], args.quiet) {
         ([only], true) => Ok(ExitCode::from(only.state.exit_code())),
@@ -171,7 +183,7 @@ fn describe(
     if let Some(progress) = &module.resync {
         line(text, format_args!("  resync         {}", resync(progress)));
     }
-    for kept in &module.kept_aside {
+    for kept in &module.quarantined_folders {
         let (files, place) = (super::quarantine::files(kept.entries), &kept.place);
         line(text, format_args!("  quarantine     {files} in {place}, not acknowledged"));
     }
@@ -199,11 +211,11 @@ fn next_step(module: &ModuleStatus) -> String {
              {name}` on the other, whose differing files are quarantined"
         );
     }
-    match module.reason {
-        StateReason::Stopped
-        | StateReason::StoppedByForce
-        | StateReason::DaemonStarted
-        | StateReason::NotStarted => format!("`havre start -m {name}`"),
+    match module.reason_code() {
+        ReasonCode::Stopped
+        | ReasonCode::StoppedByForce
+        | ReasonCode::DaemonStarted
+        | ReasonCode::NotStarted => format!("`havre start -m {name}`"),
         _ => format!("see `havre log -m {name}`, repair it, then `havre start -m {name}`"),
     }
 }
@@ -212,7 +224,7 @@ fn details(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot) {
     let now = snapshot.now;
     let yes = |flag| if flag { "yes" } else { "no" };
     line(text, format_args!("  application    {}", yes(module.application)));
-    line(text, format_args!("  virtual IP     {}", yes(module.address_held)));
+    line(text, format_args!("  holds the IP   {}", yes(module.address_held)));
     if let Some(farm) = &module.farm {
         farm::details(text, farm);
         let filters = snapshot.filters.get(&module.name);
@@ -226,7 +238,7 @@ fn details(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot) {
         line(text, format_args!("  peer's         {generation}"));
     }
     if let Some(epoch) = module.epoch {
-        let rest = module.right_until.map(|end| end.since(now).as_millis());
+        let rest = module.lease_until.map(|end| end.since(now).as_millis());
         let rest = rest.map_or("no end".to_owned(), |rest| format!("{rest} ms left"));
         line(text, format_args!("  right to run   {epoch}, {rest}"));
     }
@@ -282,7 +294,7 @@ pub(super) fn span(span: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use havre_core::status::KeptAside;
+    use havre_core::status::QuarantinedFiles;
     use havre_runtime::api::samples::node_status;
 
     use super::*;
@@ -304,8 +316,8 @@ mod tests {
         (module.state, module.phase) = (State::Wait, Phase::NotReady);
         module.wait = Some(WaitReason::NeverStarted);
         module.up_to_date = false;
-        module.kept_aside =
-            vec![KeptAside { place: "/data/.havre/diverged/g1".into(), entries: 7 }];
+        module.quarantined_folders =
+            vec![QuarantinedFiles { place: "/data/.havre/diverged/g1".into(), entries: 7 }];
         module.peers[0].alive = false;
         module.resync = Some(ResyncProgress {
             bytes_total: 3 << 30,

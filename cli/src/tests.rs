@@ -39,3 +39,26 @@ fn options_stand_before_or_behind_the_command() {
     );
     assert!(CommandLine::try_parse_from(["havre", "holder", "--fd", "3"]).is_ok());
 }
+
+#[test]
+fn a_module_may_be_named_without_its_option() {
+    let parsed = |line: &str| {
+        let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        CommandLine::of(&words).map(|cli| format!("{:?}", cli.command)).map_err(|e| e.to_string())
+    };
+    for (short, long) in [
+        ("havre state shop", "havre state -m shop"),
+        ("havre status shop -v", "havre state -m shop -v"),
+        ("havre state state", "havre state -m state"),
+        ("havre switchover shop", "havre swap -m shop"),
+        ("havre boot on shop", "havre boot on -m shop"),
+        ("havre waitstate shop PRIM", "havre waitstate -m shop PRIM"),
+        ("havre module remove shop", "havre module remove -m shop"),
+        ("havre config show shop --json", "havre config show -m shop --json"),
+    ] {
+        assert_eq!(parsed(short), Ok(parsed(long).expect(long)), "{short}");
+    }
+    for wrong in ["havre state a b", "havre stop -m a b", "havre paths shop", "havre log -s x"] {
+        assert!(parsed(wrong).is_err(), "{wrong}");
+    }
+}

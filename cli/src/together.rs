@@ -4,21 +4,22 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use havre_core::{
-    effect::ModuleOrder,
-    status::{ModuleStatus, Phase, State, StateReason},
+    effect::ModuleCommand,
+    status::{ModuleStatus, Phase, ReasonCode, RefusalCode, State},
 };
 use havre_runtime::{
     api::{
         client::{AdminClient, ClientError},
-        order::word_of,
+        command::word_of,
         sequence::{self, back, one_by_one},
     },
     terminal::{self, print},
 };
 
 use super::{
-    DaemonTarget, FAILURE, complain, meant,
-    order::{OrderArgs, under_way},
+    DaemonTarget, FAILURE,
+    command::{ModuleCommandArgs, under_way},
+    complain, meant,
     wait::POLL,
     with_client,
 };
@@ -33,28 +34,28 @@ pub(super) struct ModuleOnNode {
 /// Whether a stop is under way: a start that is given now is carried out after it.
 fn is_stopping(module: &ModuleStatus) -> bool {
     (module.state, module.phase) == (State::Wait, Phase::Transient)
-        && module.reason == StateReason::Stop
+        && module.reason_code() == ReasonCode::Stop
 }
 
 /// Whether `--all` includes this module.
-fn concerns(order: ModuleOrder, module: &ModuleStatus) -> bool {
-    match order {
-        ModuleOrder::Start => module.state == State::Stop || is_stopping(module),
-        ModuleOrder::Swap => matches!(module.state, State::Prim | State::Alone),
+fn concerns(command: ModuleCommand, module: &ModuleStatus) -> bool {
+    match command {
+        ModuleCommand::Start => module.state == State::Stop || is_stopping(module),
+        ModuleCommand::Swap => matches!(module.state, State::Prim | State::Alone),
         _ => module.state != State::Stop,
     }
 }
 
 /// Puts the places into the sequence in which they get the order.
-pub(super) fn sorted(order: ModuleOrder, places: Vec<ModuleOnNode>) -> Vec<ModuleOnNode> {
-    sequence::sorted(order, places, |place| &place.module)
+pub(super) fn sorted(command: ModuleCommand, places: Vec<ModuleOnNode>) -> Vec<ModuleOnNode> {
+    sequence::sorted(command, places, |place| &place.module)
 }
 
 /// The modules of one node that the command is about.
 fn places_on(
     target: &DaemonTarget,
-    args: &OrderArgs,
-    order: ModuleOrder,
+    args: &ModuleCommandArgs,
+    command: ModuleCommand,
 ) -> Result<Vec<ModuleOnNode>> {
     with_client(target, async |client| {
         let name = match args.is_for_all()? {
@@ -65,7 +66,7 @@ fn places_on(
         let known = modules.iter().map(|module| module.name.clone()).collect::<Vec<_>>().join(", ");
         let is_meant = |module: &ModuleStatus| match &name {
             Some(name) => module.name == *name,
-            None => concerns(order, module),
+            None => concerns(command, module),
         };
         let places: Vec<ModuleOnNode> = modules
             .into_iter()
@@ -83,11 +84,11 @@ fn places_on(
 pub(super) fn give(
     here: &DaemonTarget,
     nodes: &[String],
-    args: &OrderArgs,
-    order: ModuleOrder,
+    args: &ModuleCommandArgs,
+    command: ModuleCommand,
 ) -> Result<ExitCode> {
     let targets = here.on_each(nodes);
-    if order == ModuleOrder::Swap && targets.len() > 1 && args.is_for_all()? {
+    if command == ModuleCommand::Swap && targets.len() > 1 && args.is_for_all()? {
         bail!("swap --all empties one node: name that one with -H");
     }
     let (mut places, mut worst) = (Vec::new(), ExitCode::SUCCESS);
@@ -97,15 +98,15 @@ pub(super) fn give(
         worst = ExitCode::from(FAILURE);
     };
     for target in &targets {
-        match places_on(target, args, order) {
+        match places_on(target, args, command) {
             Ok(found) => places.extend(found),
             Err(error) => failed(target, &error),
         }
     }
-    let places = sorted(order, places);
+    let places = sorted(command, places);
     if places.is_empty() && args.is_for_all()? {
-        let order = word_of(order);
-        print(&format!("no module is in a state for `{order}`: see `havre state`\n"))?;
+        let command = word_of(command);
+        print(&format!("no module is in a state for `{command}`: see `havre state`\n"))?;
     }
     for (at, place) in places.iter().enumerate() {
         let name = &place.module.name;
@@ -114,18 +115,18 @@ pub(super) fn give(
         }
         let given = with_client(&place.target, async |client| {
             // A mirror keeps a start for after its stop; a farm would refuse it.
-            if order == ModuleOrder::Start && place.module.farm.is_some() {
+            if command == ModuleCommand::Start && place.module.farm.is_some() {
                 while args.is_for_all()? && is_stopping(&client.module_status(name).await?) {
                     tokio::time::sleep(POLL).await;
                 }
             }
-            client.give(name, order, args.identity.as_deref()).await?;
-            under_way(order, name)
+            client.give(name, command, args.identity.as_deref()).await?;
+            under_way(command, name)
         });
         let more = places.get(at + 1).is_some_and(|next| next.module.name == *name);
         match given {
             Err(error) => failed(&place.target, &error),
-            Ok(()) if more && one_by_one(order, &place.module) => {
+            Ok(()) if more && one_by_one(command, &place.module) => {
                 with_client(&place.target, async |client| back(&client, &place.module).await)
                     .with_context(|| format!("the other nodes of {name} were left as they are"))?;
             }
@@ -137,10 +138,10 @@ pub(super) fn give(
 
 /// Stops a module for as long as the daemon is down.
 pub(super) async fn shut_down(client: &AdminClient, module: &str) -> Result<(), ClientError> {
-    match client.give(module, ModuleOrder::Shutdown, None).await {
+    match client.give(module, ModuleCommand::Shutdown, None).await {
         // A daemon of an earlier release knows no such order.
-        Err(ClientError::Refused(text)) if text.contains("is not an order") => {
-            client.give(module, ModuleOrder::Stop, None).await
+        Err(error) if error.code() == Some(RefusalCode::UnknownCommand) => {
+            client.give(module, ModuleCommand::Stop, None).await
         }
         given => given,
     }
@@ -164,8 +165,8 @@ mod tests {
         states.iter().map(place).collect()
     }
 
-    fn told(order: ModuleOrder, states: &[(&str, &str, State)]) -> Vec<String> {
-        let sorted = sorted(order, places(states));
+    fn told(command: ModuleCommand, states: &[(&str, &str, State)]) -> Vec<String> {
+        let sorted = sorted(command, places(states));
         let words = |place: ModuleOnNode| {
             format!("{}@{}", place.module.name, place.target.node.expect("each has one"))
         };
@@ -180,21 +181,29 @@ mod tests {
             ("n2", "db", State::Alone),
             ("n2", "web", State::Second),
         ];
-        for order in [ModuleOrder::Stop, ModuleOrder::Shutdown, ModuleOrder::ForceStop] {
-            assert_eq!(told(order, &pairs), ["db@n2", "db@n1", "web@n1", "web@n2"], "{order:?}");
+        for command in [ModuleCommand::Stop, ModuleCommand::Shutdown, ModuleCommand::ForceStop] {
+            assert_eq!(
+                told(command, &pairs),
+                ["db@n2", "db@n1", "web@n1", "web@n2"],
+                "{command:?}"
+            );
         }
-        assert_eq!(told(ModuleOrder::StopStart, &pairs), ["db@n1", "db@n2", "web@n2", "web@n1"]);
-        assert_eq!(told(ModuleOrder::Swap, &pairs), ["db@n2", "web@n1"], "once each");
+        assert_eq!(told(ModuleCommand::StopStart, &pairs), ["db@n1", "db@n2", "web@n2", "web@n1"]);
+        assert_eq!(told(ModuleCommand::Swap, &pairs), ["db@n2", "web@n1"], "once each");
     }
 
     #[test]
     fn an_order_for_every_module_means_those_that_it_can_change() {
         let module = |state| ModuleStatus { state, ..samples::module_status("db") };
-        let meant = |order, state| concerns(order, &module(state));
+        let meant = |command, state| concerns(command, &module(state));
         assert!(
-            meant(ModuleOrder::Start, State::Stop) && !meant(ModuleOrder::Start, State::Second)
+            meant(ModuleCommand::Start, State::Stop) && !meant(ModuleCommand::Start, State::Second)
         );
-        assert!(meant(ModuleOrder::Swap, State::Prim) && !meant(ModuleOrder::Swap, State::Second));
-        assert!(meant(ModuleOrder::Stop, State::Wait) && !meant(ModuleOrder::Stop, State::Stop));
+        assert!(
+            meant(ModuleCommand::Swap, State::Prim) && !meant(ModuleCommand::Swap, State::Second)
+        );
+        assert!(
+            meant(ModuleCommand::Stop, State::Wait) && !meant(ModuleCommand::Stop, State::Stop)
+        );
     }
 }

@@ -13,7 +13,7 @@ use havre_runtime::{
     api::client::AdminClient,
     events::{time::stamp, trace},
     terminal::{self, bytes, print},
-    volume::verification::{VerificationActivity, VerificationReport, VerifyOrder},
+    volume::verification::{VerificationActivity, VerificationReport, VerifyCommand},
 };
 
 use super::{DaemonTarget, FAILURE, ModuleArg, complain, meant, with_client};
@@ -87,19 +87,19 @@ async fn carry_out(
 ) -> Result<VerificationReport> {
     let mut report = client.verification(name).await?;
     if args.stop {
-        client.order_verification(name, VerifyOrder::Stop).await?;
+        client.command_verification(name, VerifyCommand::Stop).await?;
         return Ok(client.verification(name).await?);
     }
     let is_known = !report.differences.is_empty() && report.activity == VerificationActivity::Idle;
     if !(args.status || args.repair && is_known) {
-        report = follow(client, name, VerifyOrder::Start, report.completed_ms).await?;
+        report = follow(client, name, VerifyCommand::Start, report.completed_ms).await?;
     }
     while args.repair && !report.differences.is_empty() {
         let before = report;
         if !args.json {
             print(&listed(&before))?;
         }
-        report = follow(client, name, VerifyOrder::Repair, before.completed_ms).await?;
+        report = follow(client, name, VerifyCommand::Repair, before.completed_ms).await?;
         // Only a run that ended at the limit leaves differences which no repair has tried.
         if !before.is_cut_short || report.differences == before.differences {
             break;
@@ -113,10 +113,10 @@ async fn carry_out(
 async fn follow(
     client: &AdminClient,
     name: &str,
-    order: VerifyOrder,
+    command: VerifyCommand,
     completed_before: Option<u64>,
 ) -> Result<VerificationReport> {
-    client.order_verification(name, order).await?;
+    client.command_verification(name, command).await?;
     let period = PROGRESS_PERIODS[usize::from(!std::io::stderr().is_terminal())];
     let (mut shown_at, mut moved_at) = (Instant::now(), Instant::now());
     loop {

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use havre_core::config::module::ReplicatedKind;
 use havre_runtime::{
     network::cluster::ClusterMembership,
-    packages::{ConfiguredDisk, InstalledModule, ModuleFolders},
+    packages::{ConfiguredDisk, ModuleFolders},
     system::store::StateLock,
     terminal::{bytes, print},
     volume::block::{
@@ -203,7 +203,7 @@ fn show(disk: &ConfiguredDisk, state_dir: &Path) -> Result<()> {
     print(&format!("{}: {}, {size}, {served}\n", disk.module.name, disk.image.display()))
 }
 
-fn size(text: &str) -> Result<u64, String> {
+fn size(text: &str) -> Result<u64> {
     let text = text.trim().to_ascii_uppercase();
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
     let unit: Option<u64> = match unit.trim() {
@@ -214,7 +214,7 @@ fn size(text: &str) -> Result<u64, String> {
     };
     let size = unit.and_then(|unit| unit.checked_mul(number.parse().ok()?));
     let wrong = || format!("write a whole number with its unit, 1M to {}T", DISK_BYTES_MAX >> 40);
-    size.filter(|size| (1..=DISK_BYTES_MAX).contains(size)).ok_or_else(wrong)
+    size.filter(|size| (1..=DISK_BYTES_MAX).contains(size)).with_context(wrong)
 }
 
 #[cfg(test)]
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_size_has_a_unit_and_limits() {
         for (text, bytes) in [("1M", 1 << 20), ("40 gb", 40 << 30), ("16TiB", DISK_BYTES_MAX)] {
-            assert_eq!(size(text), Ok(bytes));
+            assert_eq!(size(text).ok(), Some(bytes));
         }
         for text in ["", "40", "0G", "1.5G", "-1G", "17T", "G", "99999999999999999T", "4é"] {
             assert!(size(text).is_err(), "{text}");

@@ -7,9 +7,9 @@ use std::{
 
 use anyhow::{Result, bail};
 use clap::Args;
-use havre_core::status::{ModuleStatus, Phase, State, StateReason};
+use havre_core::status::{ModuleStatus, Phase, ReasonCode, State};
 
-use super::{DaemonTarget, ModuleArg, complain, meant, order::are_all, with_client};
+use super::{DaemonTarget, ModuleArg, command::are_all, complain, meant, with_client};
 
 /// Exit code if the state was not reached.
 pub(super) const NOT_REACHED: u8 = 2;
@@ -42,7 +42,7 @@ pub(super) struct WaitEndArgs {
     timeout: Option<u64>,
 }
 
-fn state_named(word: &str) -> Result<State, String> {
+fn state_named(word: &str) -> Result<State> {
     Ok(match word.to_ascii_uppercase().as_str() {
         "STOP" => State::Stop,
         "WAIT" => State::Wait,
@@ -50,29 +50,30 @@ fn state_named(word: &str) -> Result<State, String> {
         "PRIM" => State::Prim,
         "SECOND" => State::Second,
         "UP" => State::Up,
-        _ => return Err("use STOP, WAIT, ALONE, PRIM, SECOND or UP".to_owned()),
+        _ => anyhow::bail!("use STOP, WAIT, ALONE, PRIM, SECOND or UP"),
     })
 }
 
 /// Waits until the module has one of the states.
 pub(super) fn state(target: &DaemonTarget, args: &WaitArgs) -> Result<ExitCode> {
-    wait_for(target, (&args.module, false), args.timeout, &args.states)
+    wait_for(target, &args.module, false, args.timeout, &args.states)
 }
 
 /// Waits until the module serves or is ready to take over.
 pub(super) fn start(target: &DaemonTarget, args: &WaitEndArgs) -> Result<ExitCode> {
     let started = [State::Alone, State::Prim, State::Second, State::Up];
-    wait_for(target, (&args.module, args.all), args.timeout, &started)
+    wait_for(target, &args.module, args.all, args.timeout, &started)
 }
 
 /// Waits until the module is stopped.
 pub(super) fn stop(target: &DaemonTarget, args: &WaitEndArgs) -> Result<ExitCode> {
-    wait_for(target, (&args.module, args.all), args.timeout, &[State::Stop])
+    wait_for(target, &args.module, args.all, args.timeout, &[State::Stop])
 }
 
 fn wait_for(
     target: &DaemonTarget,
-    (module, all): (&ModuleArg, bool),
+    module: &ModuleArg,
+    all: bool,
     timeout: Option<u64>,
     states: &[State],
 ) -> Result<ExitCode> {
@@ -83,7 +84,7 @@ fn wait_for(
             false => vec![meant(&client, module).await?],
         };
         for name in names {
-            let mut patience = SettlingObserver::default();
+            let mut grace_period = SettlingObserver::default();
             loop {
                 let snapshot = client.status().await?;
                 let Some(module) = snapshot.node.modules.iter().find(|m| m.name == name) else {
@@ -98,12 +99,12 @@ fn wait_for(
                     complain(&shown);
                     return Ok(ExitCode::from(NOT_REACHED));
                 }
-                let settled = patience.is_over(module);
+                let settled = grace_period.is_over(module);
                 if let Some(why) = hopeless(module, states, settled && end.is_none()) {
                     complain(&why);
                     return Ok(ExitCode::from(NOT_REACHED));
                 }
-                if settled && patience.tells(&shown) {
+                if settled && grace_period.tells(&shown) {
                     complain(&format!("{shown}; still waiting"));
                 }
                 tokio::time::sleep(POLL).await;
@@ -172,8 +173,8 @@ fn hopeless(module: &ModuleStatus, states: &[State], settled: bool) -> Option<St
         _ if !settled => None,
         // It starts by itself after a pause.
         State::Stop
-            if module.checks.guard.retry_at.is_some()
-                || module.reason == StateReason::DaemonStarted =>
+            if module.checks.restart_limit.retry_at.is_some()
+                || module.reason_code() == ReasonCode::DaemonStarted =>
         {
             None
         }
@@ -222,16 +223,17 @@ mod tests {
             assert_eq!(told(&module, state), None, "an order leads there");
         }
         (module.state, module.phase) = (State::Stop, Phase::NotReady);
-        module.reason = "stopped: start_prim failed".into();
+        module.reason =
+            havre_core::status::StateReason::Told("stopped: start_prim failed".to_owned());
         let stopped = told(&module, State::Alone).expect("nobody starts it");
         assert!(stopped.contains("start_prim failed") && stopped.contains("havre start -m db"));
     }
 
     #[test]
     fn what_is_waited_for_is_told_once_for_each_state() {
-        let mut patience = SettlingObserver::default();
-        assert!(!patience.is_over(&samples::module_status("db")), "it was seen once");
-        assert!(patience.tells("db is WAIT") && !patience.tells("db is WAIT"));
-        assert!(patience.tells("db is STOP"));
+        let mut grace_period = SettlingObserver::default();
+        assert!(!grace_period.is_over(&samples::module_status("db")), "it was seen once");
+        assert!(grace_period.tells("db is WAIT") && !grace_period.tells("db is WAIT"));
+        assert!(grace_period.tells("db is STOP"));
     }
 }

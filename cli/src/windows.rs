@@ -9,7 +9,7 @@ use anyhow::Result;
 use havre_runtime::{packages::ConfiguredDisk, terminal, volume::block::ImageOpener};
 use havre_windows::{
     daemon::{self, platform::WindowsPlatform},
-    process::{guard, probe, tools},
+    process::{probe, tools, watchdog},
     selftest::{self, SelftestOptions},
     storage::{disk, image},
     win32::{codepage, rights},
@@ -24,7 +24,7 @@ pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     // Hidden commands, with which the daemon and the service manager start this program.
     let own = match arguments.first().and_then(|word| word.to_str()) {
-        Some(havre_runtime::system::guard::COMMAND) => guard::run(&arguments[1..]),
+        Some(havre_runtime::system::watchdog::COMMAND) => watchdog::run(&arguments[1..]),
         Some(daemon::service::COMMAND) => {
             daemon::service::run(|words| crate::run(&WindowsCommands, words))
         }
@@ -52,9 +52,7 @@ impl Commands for WindowsCommands {
     }
 
     fn kill(&self, args: &KillArgs) -> Result<ExitCode> {
-        for (pid, line) in probe::kill(&args.name, args.argregex.as_deref(), args.level)
-            .map_err(anyhow::Error::msg)?
-        {
+        for (pid, line) in probe::kill(&args.name, args.argregex.as_deref(), args.level)? {
             crate::print(&format!("{pid} {}\n", terminal::line(&line)))?;
         }
         Ok(ExitCode::SUCCESS)

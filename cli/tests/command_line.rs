@@ -99,8 +99,9 @@ fn words_of_checkers(stop: &Stop, dir: &Path) {
         module()
             .filter(|now| now.starts == 2 && now.state == State::Prim && now.phase == Phase::Ready)
     });
-    let counts =
-        |line: &str| (havre(stop, dir, line), module().expect("answers").checks.guard.count);
+    let counts = |line: &str| {
+        (havre(stop, dir, line), module().expect("answers").checks.restart_limit.count)
+    };
     assert_eq!(counts("checkloop"), (ExitCode::SUCCESS, 1), "the restart was counted");
     assert_eq!(counts("incloop -i handler"), (ExitCode::SUCCESS, 2));
     assert_eq!(counts("incloop -i handler"), (ExitCode::SUCCESS, 3));

@@ -10,7 +10,7 @@ use std::{
 use anyhow::Result;
 use havre_core::{
     driver::replay,
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     node::Node,
     status::{ModuleStatus, Phase, State},
 };
@@ -31,7 +31,7 @@ const MODULE: &str = r#"<safe><service mode="mirror" boot="auto">
 /// Both daemons share this machine's addresses, so neither can take the usual ports.
 const NO_PORTS: daemon::Ports = daemon::Ports { health: None, admin: None, console: None };
 
-const PRIM: ModuleOrder = ModuleOrder::Prim { full_resync: false, force: false };
+const PRIM: ModuleCommand = ModuleCommand::Prim { full_resync: false, force: false };
 
 /// One daemon on a thread of its own.
 struct Daemon {
@@ -65,8 +65,8 @@ impl Daemon {
     }
 
     #[track_caller]
-    fn order(&self, order: ModuleOrder) {
-        toy::ask(&self.client, async |client| client.give("db", order, None).await)
+    fn command(&self, command: ModuleCommand) {
+        toy::ask(&self.client, async |client| client.give("db", command, None).await)
             .expect("accepted");
     }
 
@@ -119,13 +119,13 @@ fn a_pair_starts_swaps_and_outlives_a_node() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let [a, b] = new_pair(dir.path());
     let (one, two) = (Daemon::start(&a), Daemon::start(&b));
-    one.order(PRIM);
+    one.command(PRIM);
     one.becomes(State::Alone, Phase::Ready);
-    two.order(ModuleOrder::Second { full_resync: false });
+    two.command(ModuleCommand::Second { full_resync: false });
     two.becomes(State::Second, Phase::Ready);
     one.becomes(State::Prim, Phase::Ready);
 
-    one.order(ModuleOrder::Swap);
+    one.command(ModuleCommand::Swap);
     two.becomes(State::Prim, Phase::Ready);
     one.becomes(State::Second, Phase::Ready);
 
@@ -145,7 +145,7 @@ fn a_pair_starts_swaps_and_outlives_a_node() {
     one.becomes(State::Prim, Phase::Ready);
 
     for daemon in [&one, &two] {
-        daemon.order(ModuleOrder::Stop);
+        daemon.command(ModuleCommand::Stop);
         daemon.becomes(State::Stop, Phase::NotReady);
     }
     one.reload();
@@ -169,7 +169,7 @@ fn a_module_comes_changes_and_goes_while_another_one_runs() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let [a, _] = new_pair(dir.path());
     let one = Daemon::start(&a);
-    one.order(PRIM);
+    one.command(PRIM);
     one.becomes(State::Alone, Phase::Ready);
     let before = one.module().expect("it runs");
     let (modules, cluster) =
@@ -181,14 +181,14 @@ fn a_module_comes_changes_and_goes_while_another_one_runs() {
     let web = one.module_named("web").expect("it has come");
     assert_eq!((web.state, web.starts), (State::Stop, 0), "boot=\"auto\", and never started");
 
-    let order = |order| {
-        let ask = async |client: &AdminClient| client.give("web", order, None).await;
+    let command = |command| {
+        let ask = async |client: &AdminClient| client.give("web", command, None).await;
         toy::ask(&one.client, ask).expect("accepted");
     };
     let shows = |state| {
         until("the other module", || one.module_named("web").filter(|m| m.state == state));
     };
-    order(PRIM);
+    command(PRIM);
     shows(State::Alone);
     let file = a.join("modules/web/conf/userconfig.xml");
     let other = MODULE.replace("mode=\"mirror\"", "mode=\"mirror\" failover=\"off\"");
@@ -197,12 +197,12 @@ fn a_module_comes_changes_and_goes_while_another_one_runs() {
     let refused = toy::ask(&one.client, async |client| client.reload().await);
     let refused = refused.expect_err("it runs").to_string();
     assert!(refused.ends_with("stop first: web"), "{refused}");
-    order(ModuleOrder::Stop);
+    command(ModuleCommand::Stop);
     shows(State::Stop);
     one.reload();
-    order(PRIM);
+    command(PRIM);
     shows(State::Alone);
-    order(ModuleOrder::Stop);
+    command(ModuleCommand::Stop);
     shows(State::Stop);
     let log = toy::ask(&one.client, async |c| c.log(Some("web"), 100, true).await);
     let log = log.expect("answers").entries;
@@ -213,7 +213,7 @@ fn a_module_comes_changes_and_goes_while_another_one_runs() {
     assert_eq!(one.module_named("web"), None);
     let after = one.module().expect("it runs");
     assert_eq!((after.state, after.starts, after.lineage), (State::Alone, 1, before.lineage));
-    one.order(ModuleOrder::Stop);
+    one.command(ModuleCommand::Stop);
     one.becomes(State::Stop, Phase::NotReady);
     one.stop();
     did_what_its_journal_says(&a);

@@ -36,11 +36,11 @@ use axum::{middleware::from_fn_with_state, routing::any};
 use havre_runtime::network::cluster::ClusterMembership;
 use serde::Serialize;
 
-pub(crate) use self::{error::AccessError, guard::is_own_origin, hosts::url_of, signin::frame};
+pub(crate) use self::{error::AccessError, guard::is_own_origin, hosts::url_of};
 use crate::{
+    context::Console,
     page::answer::not_found,
     routes::{RouteAudience, RouteHandler, RouteTable},
-    service::Console,
     shared::SharedSettings,
     visit::{AccountRole, Visit},
 };
@@ -57,7 +57,7 @@ pub(crate) struct AccessState {
 
 /// What an open page is told about its session.
 #[derive(Serialize)]
-pub(crate) struct SessionNews {
+pub(crate) struct SessionEvent {
     locked: bool,
     /// For going on at each other node.
     pub(crate) tickets: BTreeMap<String, String>,
@@ -90,12 +90,12 @@ pub(crate) async fn serve(console: Arc<Console>, table: RouteTable) {
 }
 
 /// `None` when the session has ended.
-pub(crate) fn news(visit: &Visit) -> Option<SessionNews> {
+pub(crate) fn event(visit: &Visit) -> Option<SessionEvent> {
     let console = &visit.console;
     let found = sessions::of_visit(visit)?;
     let others = console.nodes().iter().filter(|node| *node != console.own_name());
     let tickets = others.map(|node| (node.clone(), tickets::issue(visit, &found.session, node)));
-    Some(SessionNews { locked: found.is_locked, tickets: tickets.collect() })
+    Some(SessionEvent { locked: found.is_locked, tickets: tickets.collect() })
 }
 
 /// Ends a set-up on the machine that the browser talks to: after [`accounts::create`], before the

@@ -5,12 +5,12 @@
 //! a message, [`watcher`] puts it into the [`outbox`], and [`courier`] sends it unless another node
 //! has. Nodes that cannot ask each other both send: two messages are better than none.
 
+pub mod api;
 mod changes;
 pub mod channel;
 mod courier;
 mod failure;
 mod forms;
-pub mod interface;
 pub mod mail;
 pub mod message;
 mod outbox;
@@ -30,5 +30,5 @@ pub(crate) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Control, "/alarms/test", post(page::test));
     table.page(AccountRole::Admin, "/alarms/remove", post(page::remove));
     table.page(AccountRole::Admin, "/alarms/add/{kind}", post(forms::sent));
-    interface::routes(table);
+    api::routes(table);
 }

@@ -17,8 +17,8 @@ use maud::{Markup, html};
 
 use self::action::ActionOffer;
 use crate::{
-    overview::{self, card},
-    page::{self, Screen, answer::not_found},
+    card, overview, page,
+    page::{Screen, answer::not_found},
     quarantine,
     routes::RouteTable,
     verification,
@@ -34,31 +34,31 @@ pub(crate) fn routes(table: &mut RouteTable) {
 }
 
 async fn application(visit: Visit, Path(name): Path<String>) -> Response {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let Some(module) = picture.module(&name) else { return not_found(&visit, &name) };
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
     let content = html! {
         div.head {
             h1 { (name) }
             (card::addresses(l, module))
             a href={ "/history?module=" (name) } { (page::words::history(l)) }
-            (verification::link(&visit, &picture, module))
+            (verification::link(&visit, &cluster_status, module))
             a href={ "/modules/" (name) "/settings" } { (page::words::settings(l)) }
         }
         section #state .card data-region {
-            (overview::verdict(l, &picture, module))
-            (card::servers(l, &picture, module))
+            (overview::verdict(l, &cluster_status, module))
+            (card::servers(l, &cluster_status, module))
         }
         section #actions .card data-region {
             div.head {
                 h2 { (words::actions(l)) }
-                (quarantine::link(&visit, &picture, module))
+                (quarantine::link(&visit, &cluster_status, module))
                 (verification::review(&visit, module))
                 (overview::choice(&visit, module))
             }
-            (actions(&visit, &ActionOffer::all(&visit, &picture, module)))
+            (actions(&visit, &ActionOffer::all(&visit, &cluster_status, module)))
         }
-        section #watched .card data-region { (watched::table(l, &picture, module)) }
-        (maintenance::section(&visit, &picture, module))
+        section #watched .card data-region { (watched::table(l, &cluster_status, module)) }
+        (maintenance::section(&visit, &cluster_status, module))
     };
     page::whole(&visit, Screen::Application, &name, content).into_response()
 }

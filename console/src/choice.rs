@@ -25,11 +25,11 @@ use serde::Deserialize;
 
 use self::procedure::ChosenData;
 use crate::{
+    cluster_status::ClusterStatus,
     page::{
         answer::{FormAnswer, FormRefusal, FormResult},
         parts::{Tone, note},
     },
-    picture::ClusterPicture,
     routes::RouteTable,
     visit::{AccountRole, Visit},
 };
@@ -54,17 +54,18 @@ struct OpenChoice<'a> {
 }
 
 impl<'a> OpenChoice<'a> {
-    fn of(picture: &'a ClusterPicture, name: &str) -> Option<Self> {
-        let module = picture.module(name)?;
+    fn of(cluster_status: &'a ClusterStatus, name: &str) -> Option<Self> {
+        let module = cluster_status.module(name)?;
         let [one, other] = &module.members[..] else { return None };
-        let hears =
-            |node: &str| Some(picture.status(node, name)?.peers.iter().any(|peer| peer.alive));
-        let confirmed = |node: &str| Some(picture.node(node)?.current()?.confirmed);
+        let hears = |node: &str| {
+            Some(cluster_status.status(node, name)?.peers.iter().any(|peer| peer.alive))
+        };
+        let confirmed = |node: &str| Some(cluster_status.node(node)?.current()?.confirmed);
         let copies = [(one, other), (other, one)].map(|(node, peer)| {
             // For some seconds the picture keeps the last word of a node that has died.
             let died = (hears(node), hears(peer)) == (Some(true), Some(false))
                 && confirmed(node) < confirmed(peer);
-            (node.as_str(), picture.status(node, name).filter(|_| !died))
+            (node.as_str(), cluster_status.status(node, name).filter(|_| !died))
         });
         Some(Self { module: &module.name, kind: module.verdict.choice?, copies })
     }
@@ -102,8 +103,9 @@ struct ChoiceForm {
 
 impl ChoiceForm {
     fn confirmed(&self, visit: &Visit, module: &str) -> Result<ChosenData, FormRefusal> {
-        let (l, picture) = (visit.language, visit.console.picture());
-        let open = OpenChoice::of(&picture, module).filter(|open| open.fingerprint() == self.seen);
+        let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+        let open =
+            OpenChoice::of(&cluster_status, module).filter(|open| open.fingerprint() == self.seen);
         let open = open.ok_or_else(|| words::has_changed(l))?;
         if !visit.may(open.role()) {
             return Err(FormRefusal::new(StatusCode::FORBIDDEN, words::needs_admin(l)));

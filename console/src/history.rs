@@ -3,9 +3,9 @@
 //! [`logs`] fetches and keeps them, [`story`] merges them, [`timeline`] finds out what each node
 //! did when, [`incident`] cuts that into incidents, and [`telling`] puts those into words.
 
+mod api;
 mod bars;
 mod incident;
-mod interface;
 mod log_page;
 mod logs;
 mod page;
@@ -17,11 +17,11 @@ mod words;
 use std::time::Duration;
 
 use axum::routing::get;
-use havre_core::{effect::ModuleOrder, event::ModuleAction};
+use havre_core::{effect::ModuleCommand, event::ModuleAction};
 
 use self::incident::{Incident, IncidentCause, WaitPrecision};
 pub(crate) use self::story::HistoryState;
-use crate::{routes::RouteTable, service::Console, visit::AccountRole, words::Language};
+use crate::{context::Console, routes::RouteTable, visit::AccountRole, words::Language};
 
 /// Earlier waits that a question before an order names.
 const GAPS_MAX: usize = 3;
@@ -29,23 +29,23 @@ const GAPS_MAX: usize = 3;
 pub(crate) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, "/history", get(page::show));
     table.page(AccountRole::Monitor, "/history/log", get(log_page::show));
-    interface::routes(table);
+    api::routes(table);
 }
 
 /// How long users waited at the last swaps or restarts, newest first.
 pub(crate) async fn recent_gaps(
     console: &Console,
     module: &str,
-    order: ModuleOrder,
+    command: ModuleCommand,
 ) -> Vec<Duration> {
-    let wanted = match order {
-        ModuleOrder::Swap => ModuleAction::Swap,
-        ModuleOrder::Restart => ModuleAction::Restart,
+    let wanted = match command {
+        ModuleCommand::Swap => ModuleAction::Swap,
+        ModuleCommand::Restart => ModuleAction::Restart,
         _ => return Vec::new(),
     };
     let Some(story) = story::of(console, module).await else { return Vec::new() };
     let gap = |incident: &Incident| {
-        let IncidentCause::Ordered { action, .. } = incident.cause else { return None };
+        let IncidentCause::Commanded { action, .. } = incident.cause else { return None };
         let is_measured = incident.precision == WaitPrecision::Measured && incident.waited_ms > 0;
         (action == wanted && is_measured).then(|| Duration::from_millis(incident.waited_ms))
     };

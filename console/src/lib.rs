@@ -20,14 +20,18 @@
 pub mod access;
 pub mod alarms;
 mod application;
+pub(crate) mod card;
 pub mod choice;
+mod cluster_status;
+mod commands;
+mod context;
+pub(crate) mod exchange;
 mod history;
 mod live;
+pub(crate) mod machine;
 mod metrics;
-mod orders;
 mod overview;
 pub mod page;
-mod picture;
 mod quarantine;
 mod routes;
 mod servers;
@@ -37,13 +41,11 @@ pub mod setup;
 mod shared;
 mod verification;
 pub mod visit;
+pub(crate) mod watcher;
 pub mod words;
 
 pub use self::{
-    routes::openapi::openapi,
-    service::start,
-    setup::{
-        joining::await_cluster,
-        machine::{AddressUse, ServiceFacts, SetupMachine},
-    },
+    machine::{AddressUse, ServiceFacts, SetupMachine},
+    service::{openapi, start},
+    setup::joining::await_cluster,
 };

@@ -9,13 +9,14 @@ use axum::{
     routing::get,
 };
 use futures_util::stream;
+use havre_runtime::events::time::now_ms;
 use serde_json::json;
 use tokio::time::sleep;
 
 use crate::{
     access,
+    context::Console,
     routes::RouteTable,
-    service::{Console, now_ms},
     visit::{AccountRole, Visit},
 };
 
@@ -29,7 +30,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
 }
 
 fn revision(console: &Console) -> u64 {
-    console.pictures.borrow().revision + *console.shared.changes().borrow()
+    console.status_updates.borrow().revision + *console.shared.changes().borrow()
 }
 
 /// The stream ends with the session.
@@ -43,19 +44,20 @@ async fn events(visit: Visit) -> impl IntoResponse {
             }
         }
         let revision = revision(&visit.console);
-        let news = json!({ "revision": revision, "session": access::news(&visit)? });
+        let event = json!({ "revision": revision, "session": access::event(&visit)? });
         Some((
-            Ok::<_, Infallible>(Event::default().data(news.to_string())),
+            Ok::<_, Infallible>(Event::default().data(event.to_string())),
             (visit, Some(revision)),
         ))
     }))
 }
 
 async fn changed(console: &Console, told: u64) {
-    let (mut pictures, mut settings) = (console.pictures.subscribe(), console.shared.changes());
+    let (mut status_updates, mut settings) =
+        (console.status_updates.subscribe(), console.shared.changes());
     while revision(console) == told {
         tokio::select! {
-            _ = pictures.changed() => {}
+            _ = status_updates.changed() => {}
             _ = settings.changed() => {}
         }
     }

@@ -15,9 +15,10 @@ use x509_parser::pem::parse_x509_pem;
 use self::{families::MetricFamily as M, sheet::MetricSheet};
 use crate::{
     access, alarms,
-    picture::{ClusterPicture, NodeAnswer},
+    alarms::AlarmState,
+    cluster_status::{ClusterStatus, NodeAnswer},
+    context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
-    service::{Console, ConsoleState},
     visit::AccountRole,
 };
 
@@ -25,15 +26,15 @@ pub(crate) fn routes(table: &mut RouteTable) {
     let operation =
         ApiOperation::get("/metrics", "Verdicts and this node's state, for Prometheus.");
     let operation = operation.open_to(AccountRole::Monitor).answers_media("text/plain");
-    table.interface(operation, get(scrape));
+    table.api(operation, get(scrape));
 }
 
 async fn scrape(State(console): ConsoleState) -> impl IntoResponse {
-    let (mut sheet, picture) = (MetricSheet::default(), console.picture());
+    let (mut sheet, cluster_status) = (MetricSheet::default(), console.cluster_status());
     of_console(&mut sheet, &console);
-    of_cluster(&mut sheet, &picture);
+    of_cluster(&mut sheet, &cluster_status);
     // A daemon that hangs has no state rather than an old one.
-    if let Some(own) = picture.node(console.own_name()).and_then(|own| own.current()) {
+    if let Some(own) = cluster_status.node(console.own_name()).and_then(|own| own.current()) {
         let node = &own.snapshot.node;
         sheet.put(M::Problems, &[], node.problems.len() as f64);
         if let Some(answers) = node.witness {
@@ -55,15 +56,15 @@ fn of_console(sheet: &mut MetricSheet, console: &Console) {
         sheet.put(M::CertificateEnd, &["console"], shown.ends_ms as f64 / 1e3);
     }
     for receiver in alarms::channels(console).keys() {
-        let counts = console.alarms.counts(receiver);
+        let counts = console.state::<AlarmState>().counts(receiver);
         sheet.put(M::AlarmsSent, &[receiver], counts.sent as f64);
         sheet.put(M::AlarmFailures, &[receiver], counts.failed_attempts as f64);
         sheet.put(M::AlarmsGivenUp, &[receiver], counts.given_up as f64);
     }
 }
 
-fn of_cluster(sheet: &mut MetricSheet, picture: &ClusterPicture) {
-    for module in &picture.modules {
+fn of_cluster(sheet: &mut MetricSheet, cluster_status: &ClusterStatus) {
+    for module in &cluster_status.modules {
         let (name, verdict) = (module.name.as_str(), &module.verdict);
         for protection in Protection::ALL {
             sheet.put(M::Verdict, &[name, protection.word()], protection == verdict.protection);
@@ -75,7 +76,7 @@ fn of_cluster(sheet: &mut MetricSheet, picture: &ClusterPicture) {
             sheet.put(M::Serving, &[name, node], verdict.serving.contains(node));
         }
     }
-    for node in &picture.nodes {
+    for node in &cluster_status.nodes {
         sheet.put(M::NodeAnswers, &[&node.name], node.current().is_some());
         let Some(answer) = &node.answer else { continue };
         sheet.put(M::AnswerAge, &[&node.name], answer.confirmed.elapsed().as_secs_f64());
@@ -107,7 +108,7 @@ fn of_module(sheet: &mut MetricSheet, own: &NodeAnswer, module: &ModuleStatus) {
     }
     let switches = &module.checks.switches;
     sheet.put(M::ChecksOn, &[name], switches.errd && switches.checker);
-    sheet.put(M::Detections, &[name], module.checks.guard.count);
+    sheet.put(M::Detections, &[name], module.checks.restart_limit.count);
     if let Some(farm) = &module.farm {
         return of_farm(sheet, name, farm);
     }
@@ -115,7 +116,7 @@ fn of_module(sheet: &mut MetricSheet, own: &NodeAnswer, module: &ModuleStatus) {
     sheet.put(M::UpToDate, &[name], module.up_to_date);
     sheet.put(M::ResyncSize, &[name], resync.bytes_total as f64);
     sheet.put(M::ResyncDone, &[name], resync.bytes_done as f64);
-    sheet.put(M::KeptAside, &[name], module.kept_aside.len() as f64);
+    sheet.put(M::QuarantinedFiles, &[name], module.quarantined_folders.len() as f64);
 }
 
 fn of_farm(sheet: &mut MetricSheet, name: &str, farm: &FarmStatus) {

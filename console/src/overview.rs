@@ -1,8 +1,7 @@
 //! The overview: is my application safe right now? The worst verdict, then a card for each
 //! application, worst first.
 
-pub(crate) mod card;
-mod words;
+pub(crate) mod words;
 
 use std::time::Duration;
 
@@ -15,12 +14,13 @@ use crate::{
         action::{ActionKind, ActionOffer},
         maintenance,
     },
+    card,
+    cluster_status::{ClusterStatus, ModuleOverview, sentences},
     history,
     page::{
         self, Screen,
         parts::{Tone, banner, fact, icon, moment, note},
     },
-    picture::{ClusterPicture, ModulePicture, sentences},
     quarantine,
     routes::RouteTable,
     verification,
@@ -38,20 +38,21 @@ pub(crate) fn routes(table: &mut RouteTable) {
 }
 
 async fn overview(visit: Visit) -> Markup {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let (cards, lines) = picture.modules.split_at(CARDS_MAX.min(picture.modules.len()));
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let (cards, lines) =
+        cluster_status.modules.split_at(CARDS_MAX.min(cluster_status.modules.len()));
     let incidents = cards.iter().map(|module| last_incident(&visit, module));
     let incidents = futures_util::future::join_all(incidents).await;
     let content = html! {
-        div #summary .stacked data-region role="status" { (summary(&visit, &picture)) }
+        div #summary .stacked data-region role="status" { (summary(&visit, &cluster_status)) }
         div #applications .stacked data-region data-refresh[incidents.iter().any(Option::is_none)] {
             @for (module, incident) in cards.iter().zip(incidents) {
                 section.card aria-label=(module.name) {
                     div.head { h2 { (module.name) } (card::addresses(l, module)) }
-                    @if cards.len() > 1 { (verdict(l, &picture, module)) }
-                    (card::servers(l, &picture, module))
+                    @if cards.len() > 1 { (verdict(l, &cluster_status, module)) }
+                    (card::servers(l, &cluster_status, module))
                     (maintenance::notice(&visit, &module.name))
-                    (next_steps(&visit, &picture, module))
+                    (next_steps(&visit, &cluster_status, module))
                     (incident.unwrap_or_default())
                 }
             }
@@ -60,23 +61,23 @@ async fn overview(visit: Visit) -> Markup {
             }
         }
     };
-    let title = picture.protection().map(|worst| sentences::protection(l, worst));
+    let title = cluster_status.protection().map(|worst| sentences::protection(l, worst));
     let title = title.unwrap_or_else(|| page::words::overview(l));
     page::whole(&visit, Screen::Overview, &title, content)
 }
 
 /// `None` while the logs are still being read.
-async fn last_incident(visit: &Visit, module: &ModulePicture) -> Option<Markup> {
+async fn last_incident(visit: &Visit, module: &ModuleOverview) -> Option<Markup> {
     let (l, console, name) = (visit.language, visit.console.clone(), module.name.clone());
     let read = tokio::spawn(async move { history::last_incident(&console, l, &name).await });
     let last = tokio::time::timeout(HISTORY_LIMIT, read).await.ok()?.ok().flatten();
     Some(html! { @if let Some((ms, what)) = last { p.help { (moment(ms)) " · " (what) } } })
 }
 
-fn summary(visit: &Visit, picture: &ClusterPicture) -> Markup {
+fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
     let l = visit.language;
-    let Some(worst) = picture.modules.first() else {
-        let own = picture.node(visit.console.own_name());
+    let Some(worst) = cluster_status.modules.first() else {
+        let own = cluster_status.node(visit.console.own_name());
         if own.is_none_or(|own| own.current().is_none()) {
             return banner(Tone::Off, &sentences::protection(l, Protection::Unknown), "");
         }
@@ -87,9 +88,9 @@ fn summary(visit: &Visit, picture: &ClusterPicture) -> Markup {
             }
         };
     };
-    let (said, protection) = (sentences::of(l, picture, worst), worst.verdict.protection);
+    let (said, protection) = (sentences::of(l, cluster_status, worst), worst.verdict.protection);
     let tone = Tone::of_module(worst);
-    let (headline, cause) = match (picture.modules.len(), tone) {
+    let (headline, cause) = match (cluster_status.modules.len(), tone) {
         (1, _) => (said.headline, said.cause),
         (count, Tone::Ok) => (words::all_protected(l, count), words::all_go_on(l)),
         _ => (format!("{}: {}", worst.name, said.headline), said.cause),
@@ -107,8 +108,12 @@ fn summary(visit: &Visit, picture: &ClusterPicture) -> Markup {
 }
 
 /// The verdict of one application among others.
-pub(crate) fn verdict(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
-    let (said, protection) = (sentences::of(l, picture, module), module.verdict.protection);
+pub(crate) fn verdict(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
+    let (said, protection) = (sentences::of(l, cluster_status, module), module.verdict.protection);
     let word = sentences::protection(l, protection);
     note(
         Tone::of_module(module),
@@ -116,20 +121,21 @@ pub(crate) fn verdict(l: Language, picture: &ClusterPicture, module: &ModulePict
     )
 }
 
-fn line(l: Language, module: &ModulePicture) -> Markup {
+fn line(l: Language, module: &ModuleOverview) -> Markup {
     let (name, protection) = (&module.name, module.verdict.protection);
     let word = sentences::protection(l, protection);
     fact(Tone::of_module(module), html! { a href={ "/modules/" (name) } { (name) } ": " (word) })
 }
 
 /// The remedy first; what may cost data comes second.
-fn next_steps(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
     let (l, name) = (visit.language, &module.name);
-    let offer = |kind, node| ActionOffer::new(visit, picture, module, kind, node);
+    let offer = |kind, node| ActionOffer::new(visit, cluster_status, module, kind, node);
     let link = |path: &str, label: String| html! { a.btn.main href=(path) { (label) } };
     let mut silent =
-        module.members.iter().filter(|node| card::seen(picture, module, node).is_none());
-    let stopped = module.members.iter().filter(|node| card::is_stopped(picture, module, node));
+        module.members.iter().filter(|node| card::seen(cluster_status, module, node).is_none());
+    let stopped =
+        module.members.iter().filter(|node| card::is_stopped(cluster_status, module, node));
     let must_choose = ActionOffer::waits_for_choice(module);
     html! {
         div.acts {
@@ -149,7 +155,7 @@ fn next_steps(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -
                 _ => @for node in stopped { (offer(ActionKind::Start, node).explained()) },
             }
             @if let Some(node) = silent.next() { (link("/servers#back", words::get_back(l, node))) }
-            (quarantine::link(visit, picture, module))
+            (quarantine::link(visit, cluster_status, module))
             (verification::review(visit, module))
             (choice(visit, module))
             a.btn href={ "/modules/" (name) } { (words::details(l)) }
@@ -159,7 +165,7 @@ fn next_steps(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -
 }
 
 /// The way to the choice of data, if that leads on.
-pub(crate) fn choice(visit: &Visit, module: &ModulePicture) -> Markup {
+pub(crate) fn choice(visit: &Visit, module: &ModuleOverview) -> Markup {
     let (l, must) = (visit.language, ActionOffer::waits_for_choice(module));
     html! {
         @if module.verdict.needs_choice_of_data() && visit.may(AccountRole::Control) {
@@ -167,6 +173,6 @@ pub(crate) fn choice(visit: &Visit, module: &ModulePicture) -> Markup {
                 @if must { (words::choose_data(l)) } @else { (words::last_resort(l)) }
             }
         }
-        (crate::choice::witness::offer(l, module))
+        (crate::card::witness::offer(l, module))
     }
 }

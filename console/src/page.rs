@@ -9,7 +9,11 @@ pub(crate) mod words;
 use maud::{DOCTYPE, Markup, html};
 
 use self::parts::{Tone, icon};
-use crate::{access, picture::sentences, visit::Visit, words::Language};
+use crate::{
+    cluster_status::sentences,
+    visit::{OtherConsole, Visit},
+    words::Language,
+};
 
 /// An entry of the navigation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +56,7 @@ pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup)
                     span.when-live { (words::live_from(l, console.own_name())) }
                     span.when-lost { (words::no_contact(l)) }
                 }
-                (access::frame(visit))
+                (account(visit))
             }
         }
         main {
@@ -106,16 +110,41 @@ fn document(l: Language, title: &str, body: Markup) -> Markup {
     }
 }
 
+/// Who is signed in, and the dialog that unlocks an idle session.
+fn account(visit: &Visit) -> Markup {
+    let l = visit.language;
+    html! {
+        span #person data-region { (visit.name) " (" (visit.role.word()) ")" }
+        button #locked .link type="button" hidden[!visit.is_locked] { (words::buttons_locked(l)) }
+        form #signout method="post" action="/signout" { button.link { (words::sign_out(l)) } }
+        dialog #unlock aria-labelledby="unlock-title" {
+            form.stacked method="post" action="/unlock" {
+                h2 #unlock-title { (words::buttons_locked(l)) }
+                p { (words::been_away(l)) }
+                label {
+                    (words::password_of(l, &visit.name))
+                    input name="password" type="password" autocomplete="off" required;
+                }
+                div.acts {
+                    button.main { (words::unlock(l)) }
+                    button #stay-locked type="button" { (words::only_look(l)) }
+                    button form="signout" { (words::somebody_else(l)) }
+                }
+            }
+        }
+    }
+}
+
 fn strip(visit: &Visit) -> Markup {
-    let picture = visit.console.picture();
+    let cluster_status = visit.console.cluster_status();
     html! {
         div #strip data-region role="status" {
-            @if let Some(worst) = picture.modules.first() {
+            @if let Some(worst) = cluster_status.modules.first() {
                 @let protection = worst.verdict.protection;
                 @let tone = Tone::of_module(worst);
                 a #verdict .note.(tone.class()) href="/" data-protection=(protection.word()) {
                     (icon(tone))
-                    (worst.name) ": " (sentences::of(visit.language, &picture, worst).headline)
+                    (worst.name) ": " (sentences::of(visit.language, &cluster_status, worst).headline)
                 }
             }
         }
@@ -125,9 +154,6 @@ fn strip(visit: &Visit) -> Markup {
 /// Comes with every page: when it is needed, nobody is there to send it.
 fn lost(visit: &Visit) -> Markup {
     let (l, console) = (visit.language, &visit.console);
-    // One is enough until the first event brings them all.
-    let first = access::news(visit).and_then(|mut news| news.tickets.pop_first());
-    let ticket = |node: &str| first.as_ref().filter(|(to, _)| to == node).map(|(_, text)| text);
     html! {
         div #lost .stacked role="alert" hidden {
             section.verdict.off {
@@ -138,10 +164,9 @@ fn lost(visit: &Visit) -> Markup {
                 }
             }
             div.acts {
-                @for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
-                    @let action = access::url_of(console, node) + "/continue";
-                    form method="post" action=(action) data-continue=(node) {
-                        input type="hidden" name="ticket" value=[ticket(node)];
+                @for OtherConsole { node, url, ticket } in &visit.other_consoles {
+                    form method="post" action={ (url) "/continue" } data-continue=(node) {
+                        input type="hidden" name="ticket" value=[ticket];
                         @for name in ["to", "draft"] { input type="hidden" name=(name); }
                         button.main { (words::go_on_at(l, node)) }
                     }

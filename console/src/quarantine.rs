@@ -10,26 +10,23 @@ use axum::{
     routing::{get, post},
 };
 use futures_util::future::join_all;
-use havre_core::{
-    replication::quarantine::{CopyReplacement, CopySize, ReplacementConcern},
-    status::{ModuleStatus, WaitReason},
-};
+use havre_core::replication::quarantine::{CopyReplacement, CopySize, ReplacementConcern};
 use havre_runtime::{
     api::client::AdminClient,
     volume::quarantine::{
-        CONFIRM_COMMAND, QuarantineConsent, QuarantineFolder, QuarantineQuestion, QuarantineReport,
+        QuarantineConsent, QuarantineFolder, QuarantineQuestion, QuarantineReport,
     },
 };
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
+    cluster_status::{ClusterStatus, ModuleOverview},
     page::{
         self, Screen,
-        answer::{FormAnswer, FormResult, not_found},
+        answer::{FormAnswer, FormRefusal, FormResult, not_found},
         parts::{Tone, command, fact, moment, note},
     },
-    picture::{ClusterPicture, ModulePicture},
     routes::RouteTable,
     visit::{AccountRole, Visit},
     words::Language,
@@ -47,14 +44,12 @@ fn path_of(module: &str) -> String {
 }
 
 /// The button that leads to this page, while it has something to decide.
-pub(crate) fn link(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
-    // The secondary of a virtual disk waits with its question; that of a directory has a problem.
-    let asks = |status: &ModuleStatus| match (&status.wait, &status.problem) {
-        (Some(WaitReason::Volume(text)), _) | (_, Some(text)) => text.contains(CONFIRM_COMMAND),
-        _ => false,
-    };
-    let mut statuses = module.members.iter().filter_map(|node| picture.status(node, &module.name));
-    let label = match statuses.any(asks) {
+pub(crate) fn link(
+    visit: &Visit,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
+    let label = match cluster_status.is_resync_paused(module) {
         true => Some(words::review_resync(visit.language)),
         false => (module.quarantined_files() > 0).then(|| words::review_files(visit.language)),
     };
@@ -68,7 +63,8 @@ pub(crate) fn link(visit: &Visit, picture: &ClusterPicture, module: &ModulePictu
 /// Both sides of a replacement that needs a confirmation. The wizard shows the same sentences.
 pub(crate) fn concern_text(
     l: Language,
-    (place, node): (&str, &str),
+    place: &str,
+    node: &str,
     concern: ReplacementConcern,
     sides: &CopyReplacement,
 ) -> String {
@@ -87,11 +83,11 @@ pub(crate) fn concern_text(
 }
 
 async fn show(visit: Visit, Path(name): Path<String>) -> Response {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let Some(module) = picture.module(&name) else { return not_found(&visit, &name) };
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
     let reports = module.members.iter().map(async |node| {
         // Waiting for a silent server would only delay the page.
-        picture.status(node, &name).ok_or_else(|| words::no_answer(l, node))?;
+        cluster_status.status(node, &name).ok_or_else(|| words::no_answer(l, node))?;
         let report = visit.console.client(node).quarantine(&name).await;
         report.map_err(|error| words::not_done(l, node, error))
     });
@@ -128,7 +124,7 @@ fn server(l: Language, module: &str, node: &str, report: &QuarantineReport) -> M
 }
 
 fn question(l: Language, module: &str, node: &str, asked: &QuarantineQuestion) -> Markup {
-    let text = concern_text(l, (&asked.place, node), asked.concern, &asked.sides);
+    let text = concern_text(l, &asked.place, node, asked.concern, &asked.sides);
     html! {
         form.stacked method="post" action={ (path_of(module)) "/confirm" } {
             (note(Tone::Warn, html! { strong { (words::paused(l)) } " " (text) }))
@@ -176,9 +172,9 @@ struct QuarantineForm {
     discard: Option<String>,
 }
 
-fn client_of(visit: &Visit, module: &str, node: &String) -> Result<AdminClient, String> {
-    let picture = visit.console.picture();
-    let found = picture.module(module).filter(|module| module.members.contains(node));
+fn client_of(visit: &Visit, module: &str, node: &String) -> Result<AdminClient, FormRefusal> {
+    let cluster_status = visit.console.cluster_status();
+    let found = cluster_status.module(module).filter(|module| module.members.contains(node));
     found.ok_or_else(|| page::words::not_found(visit.language, module))?;
     Ok(visit.console.client(node).on_behalf(&visit.caller().0))
 }

@@ -1,14 +1,14 @@
 //! Every route of the console with who may ask it. A route cannot be added without saying that.
 
 mod daemon;
-pub(crate) mod openapi;
+pub(crate) mod operation;
 
 use std::sync::Arc;
 
 use axum::{Router, routing::MethodRouter};
 
-pub(crate) use self::openapi::ApiOperation;
-use crate::{service::Console, visit::AccountRole};
+pub(crate) use self::operation::ApiOperation;
+use crate::{context::Console, visit::AccountRole};
 
 pub(crate) type RouteHandler = MethodRouter<Arc<Console>>;
 
@@ -31,27 +31,9 @@ pub(crate) struct RouteTable {
 }
 
 impl RouteTable {
-    pub(crate) fn whole() -> Self {
-        let mut table = Self { operations: daemon::operations(), ..Self::default() };
-        crate::access::routes(&mut table);
-        crate::alarms::routes(&mut table);
-        crate::choice::routes(&mut table);
-        crate::history::routes(&mut table);
-        crate::application::routes(&mut table);
-        crate::live::routes(&mut table);
-        crate::metrics::routes(&mut table);
-        crate::orders::routes(&mut table);
-        crate::overview::routes(&mut table);
-        crate::page::assets::routes(&mut table);
-        crate::picture::watcher::routes(&mut table);
-        crate::quarantine::routes(&mut table);
-        crate::servers::routes(&mut table);
-        crate::settings::routes(&mut table);
-        crate::setup::routes(&mut table);
-        crate::shared::exchange::routes(&mut table);
-        crate::verification::routes(&mut table);
-        openapi::routes(&mut table);
-        table
+    /// A table that describes the routes which the daemon serves itself.
+    pub(crate) fn of_daemon() -> Self {
+        Self { operations: daemon::operations(), ..Self::default() }
     }
 
     pub(crate) fn open(&mut self, path: &'static str, handler: RouteHandler) {
@@ -65,7 +47,7 @@ impl RouteTable {
 
     /// A route of the interface: for root, for the other nodes, and for the role that the
     /// operation names. The handler gets an `Extension<Caller>`, and fails with `RefusedRequest`.
-    pub(crate) fn interface(&mut self, operation: ApiOperation, handler: RouteHandler) {
+    pub(crate) fn api(&mut self, operation: ApiOperation, handler: RouteHandler) {
         if let Some(role) = operation.role {
             self.for_browsers.push((RouteAudience::Program(role), operation.path, handler.clone()));
         }

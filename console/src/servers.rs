@@ -31,8 +31,8 @@ pub(crate) fn routes(table: &mut RouteTable) {
 
 async fn show(visit: Visit) -> Markup {
     let (l, console) = (visit.language, &visit.console);
-    let (picture, facts) = (console.picture(), facts::known(console));
-    let findings = finding::all(&picture);
+    let (cluster_status, facts) = (console.cluster_status(), facts::known(console));
+    let findings = finding::all(&cluster_status);
     let is_fetching = facts.values().any(|known| known.is_fetching);
     let content = html! {
         div #findings .stacked data-region {
@@ -44,19 +44,19 @@ async fn show(visit: Visit) -> Markup {
                     (note(tone, html! { strong { (headline) } br; (text) }))
                 }
             }
-            @for node in &picture.nodes {
+            @for node in &cluster_status.nodes {
                 @let problems = node.current().map(|said| &said.snapshot.node.problems);
                 @for problem in problems.into_iter().flatten() {
                     (note(Tone::Bad, html! { (node.name) ": " span lang="en" { (problem) } }))
                 }
             }
         }
-        div #hearing data-region { (hearing::render(l, &picture)) }
+        div #hearing data-region { (hearing::render(l, &cluster_status)) }
         section #back .card data-region { (steps::back(l, console, &findings)) }
         section.card {
             h2 { (page::words::servers(l)) }
             div #machines data-region data-refresh[is_fetching] {
-                (machines::render(l, console.own_name(), &picture, &facts))
+                (machines::render(l, console.own_name(), &cluster_status, &facts))
             }
             div.acts {
                 @if visit.may(AccountRole::Admin) {
@@ -68,7 +68,7 @@ async fn show(visit: Visit) -> Markup {
             }
             p.help { (words::about_support(l)) }
         }
-        div #replace data-region { (steps::replace(l, console, &picture)) }
+        div #replace data-region { (steps::replace(l, console, &cluster_status)) }
     };
     page::whole(&visit, Screen::Servers, &page::words::servers(l), content)
 }

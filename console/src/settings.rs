@@ -55,8 +55,8 @@ fn path_of(module: &str) -> String {
 }
 
 async fn list(visit: Visit) -> Markup {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let mut modules: Vec<_> = picture.modules.iter().collect();
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let mut modules: Vec<_> = cluster_status.modules.iter().collect();
     modules.sort_by_key(|module| &module.name);
     let title = page::words::settings(l);
     let content = html! {

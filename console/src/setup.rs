@@ -16,7 +16,6 @@ mod blanks;
 pub mod checks;
 mod drafts;
 pub mod joining;
-pub(crate) mod machine;
 mod pages;
 pub mod plan;
 pub mod protect;
@@ -68,7 +67,7 @@ impl From<SetupRefusal> for FormRefusal {
 
 impl From<SetupRefusal> for RefusedRequest {
     fn from(refusal: SetupRefusal) -> Self {
-        Self(StatusCode::CONFLICT, refusal.0)
+        Self::new(StatusCode::CONFLICT, refusal.0)
     }
 }
 

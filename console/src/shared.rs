@@ -5,8 +5,6 @@
 //! They hold secrets, and are one record of mode 0600 in `STATE/console`, named after the cluster:
 //! a machine that joins another cluster takes no account along.
 
-pub(crate) mod exchange;
-
 use std::{
     collections::BTreeMap,
     path::Path,
@@ -14,6 +12,7 @@ use std::{
 };
 
 use havre_runtime::{
+    events::time::now_ms,
     network::cluster::ClusterMembership,
     system::store::{Store, StoreError},
 };
@@ -23,13 +22,11 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::service::now_ms;
-
 /// Size of all settings together from which on no further change is taken.
 const BYTES_MAX: usize = 512 * 1024;
 
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-struct SharedEntry {
+pub(crate) struct SharedEntry {
     /// The wall clock at the change, and above the version that it replaced whatever that shows.
     version: u64,
     /// Where it was changed; decides between equal versions.
@@ -38,7 +35,7 @@ struct SharedEntry {
     value: Value,
 }
 
-type SharedEntries = BTreeMap<String, SharedEntry>;
+pub(crate) type SharedEntries = BTreeMap<String, SharedEntry>;
 
 /// Nothing was changed.
 #[derive(Debug, Error)]
@@ -118,7 +115,7 @@ impl SharedSettings {
     }
 
     /// Takes what is newer on another node.
-    async fn merge(&self, theirs: SharedEntries) -> Result<(), SharedError> {
+    pub(crate) async fn merge(&self, theirs: SharedEntries) -> Result<(), SharedError> {
         self.change(move |entries| {
             for (key, new) in theirs {
                 let older = |own: &SharedEntry| (own.version, &own.node) < (new.version, &new.node);
@@ -131,7 +128,7 @@ impl SharedSettings {
         .await
     }
 
-    fn all(&self) -> SharedEntries {
+    pub(crate) fn all(&self) -> SharedEntries {
         self.entries.borrow().clone()
     }
 

@@ -14,18 +14,18 @@ use havre_core::{
 };
 use havre_runtime::{
     api::client::AdminClient,
-    volume::verification::{VerificationActivity, VerificationReport, VerifyOrder},
+    volume::verification::{VerificationActivity, VerificationReport, VerifyCommand},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
+    cluster_status::{ClusterStatus, ModuleOverview},
     page::{
         self, Screen,
         answer::{FormAnswer, FormResult, not_found},
         parts::{Tone, command, fact, moment},
     },
-    picture::{ClusterPicture, ModulePicture},
     routes::RouteTable,
     visit::{AccountRole, Visit},
     words::Language,
@@ -33,7 +33,7 @@ use crate::{
 
 pub(crate) fn routes(table: &mut RouteTable) {
     // The names of an application's files are not for everybody who may watch it.
-    table.page(AccountRole::Control, "/modules/{name}/verification", get(show).post(order));
+    table.page(AccountRole::Control, "/modules/{name}/verification", get(show).post(submit));
 }
 
 fn path_of(module: &str) -> String {
@@ -41,8 +41,13 @@ fn path_of(module: &str) -> String {
 }
 
 /// The way to this page from the page of an application that replicates data.
-pub(crate) fn link(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
-    let mut statuses = module.members.iter().filter_map(|node| picture.status(node, &module.name));
+pub(crate) fn link(
+    visit: &Visit,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
+    let mut statuses =
+        module.members.iter().filter_map(|node| cluster_status.status(node, &module.name));
     let replicates = statuses.any(|it| it.safeguards.as_ref().is_some_and(|it| it.replicated));
     html! {
         @if replicates && visit.may(AccountRole::Control) {
@@ -52,7 +57,7 @@ pub(crate) fn link(visit: &Visit, picture: &ClusterPicture, module: &ModulePictu
 }
 
 /// The button that leads to this page while the copies differ.
-pub(crate) fn review(visit: &Visit, module: &ModulePicture) -> Markup {
+pub(crate) fn review(visit: &Visit, module: &ModuleOverview) -> Markup {
     let differs = matches!(
         module.verdict.cause,
         VerdictCause::Impeded { impediment: Impediment::CopiesDiffer { .. }, .. }
@@ -64,31 +69,32 @@ pub(crate) fn review(visit: &Visit, module: &ModulePicture) -> Markup {
     }
 }
 
-fn primary(visit: &Visit, name: &str) -> Result<AdminClient, String> {
-    let picture = visit.console.picture();
+fn primary(visit: &Visit, name: &str) -> Option<AdminClient> {
+    let cluster_status = visit.console.cluster_status();
     let serves = |node: &&String| {
-        picture.status(node, name).is_some_and(|it| matches!(it.state, State::Prim | State::Alone))
+        cluster_status
+            .status(node, name)
+            .is_some_and(|it| matches!(it.state, State::Prim | State::Alone))
     };
-    let node = picture.module(name).and_then(|module| module.members.iter().find(serves));
-    let node = node.ok_or_else(|| words::no_primary(visit.language))?;
-    Ok(visit.console.client(node))
+    let node = cluster_status.module(name).and_then(|module| module.members.iter().find(serves));
+    Some(visit.console.client(node?))
 }
 
 async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     let l = visit.language;
-    if visit.console.picture().module(&name).is_none() {
+    if visit.console.cluster_status().module(&name).is_none() {
         return not_found(&visit, &name);
     }
     let report = match primary(&visit, &name) {
-        Ok(client) => client.verification(&name).await.map_err(|error| words::failed(l, error)),
-        Err(sentence) => Err(sentence),
+        Some(client) => client.verification(&name).await.map_err(|error| words::failed(l, error)),
+        None => Err(words::no_primary(visit.language)),
     };
     let content = html! {
         div.head { h1 { (words::title(l, &name)) } a href={ "/modules/" (name) } { (name) } }
         p { (words::explanation(l)) }
         section #verification .card data-region data-refresh {
             @match report {
-                Ok(report) => { (state(l, &report)) (orders(l, &name, &report)) },
+                Ok(report) => { (state(l, &report)) (commands(l, &name, &report)) },
                 Err(sentence) => (fact(Tone::Off, sentence)),
             }
         }
@@ -133,12 +139,12 @@ fn state(l: Language, report: &VerificationReport) -> Markup {
     }
 }
 
-fn orders(l: Language, module: &str, report: &VerificationReport) -> Markup {
+fn commands(l: Language, module: &str, report: &VerificationReport) -> Markup {
     use VerificationActivity::{Idle, Paused, Repairing, Running, RunningSlowly};
-    let button = |order: VerifyOrder, class: &str, label: String| {
+    let button = |module_command: VerifyCommand, class: &str, label: String| {
         html! {
             form method="post" action=(path_of(module)) {
-                input type="hidden" name="order" value=(order.word());
+                input type="hidden" name="order" value=(module_command.word());
                 button class=(class) { (label) }
             }
         }
@@ -149,12 +155,12 @@ fn orders(l: Language, module: &str, report: &VerificationReport) -> Markup {
         @if may_repair { p { (words::what_repair_does(l)) } }
         div.acts {
             @if matches!(report.activity, Idle | RunningSlowly) {
-                (button(VerifyOrder::Start, "main", words::start(l)))
+                (button(VerifyCommand::Start, "main", words::start(l)))
             }
             @if matches!(report.activity, Running | RunningSlowly | Paused) {
-                (button(VerifyOrder::Stop, "", words::stop(l)))
+                (button(VerifyCommand::Stop, "", words::stop(l)))
             }
-            @if may_repair { (button(VerifyOrder::Repair, "danger", words::repair(l))) }
+            @if may_repair { (button(VerifyCommand::Repair, "danger", words::repair(l))) }
         }
         (command(l, &format!("havre verify -m {module}{option}")))
     }
@@ -162,16 +168,19 @@ fn orders(l: Language, module: &str, report: &VerificationReport) -> Markup {
 
 #[derive(Deserialize)]
 struct VerificationForm {
-    order: VerifyOrder,
+    #[serde(rename = "order")]
+    command: VerifyCommand,
 }
 
-async fn order(
+async fn submit(
     visit: Visit,
     Path(name): Path<String>,
     Form(form): Form<VerificationForm>,
 ) -> FormResult {
-    let client = primary(&visit, &name)?.on_behalf(&visit.caller().0);
-    let done = client.order_verification(&name, form.order).await;
+    let client = primary(&visit, &name)
+        .ok_or_else(|| words::no_primary(visit.language))?
+        .on_behalf(&visit.caller().0);
+    let done = client.command_verification(&name, form.command).await;
     done.map_err(|error| words::failed(visit.language, error))?;
     Ok(FormAnswer::GoTo(path_of(&name)))
 }

@@ -10,7 +10,7 @@ use havre_runtime::api::routes::Caller;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{service::Console, words::Language};
+use crate::{context::Console, words::Language};
 
 /// What a person may do; each role includes those before it.
 #[derive(
@@ -46,6 +46,19 @@ pub(crate) struct Visit {
     pub(crate) address: IpAddr,
     /// The session's secret that every order must carry; other sites cannot read it.
     pub(crate) token: String,
+    /// The session was idle for so long that its buttons ask for the password.
+    pub(crate) is_locked: bool,
+    /// Where the person can continue if this node stops responding.
+    pub(crate) other_consoles: Vec<OtherConsole>,
+}
+
+/// The console of another node.
+#[derive(Clone)]
+pub(crate) struct OtherConsole {
+    pub(crate) node: String,
+    pub(crate) url: String,
+    /// Signs the person in there without a password.
+    pub(crate) ticket: Option<String>,
 }
 
 impl Visit {

@@ -30,6 +30,8 @@ pub enum Language {
 /// `name(value, ...) "English {value}" "French" "German" "Spanish";`.
 macro_rules! words {
     ($($name:ident($($value:ident),*) $en:literal $fr:literal $de:literal $es:literal;)*) => {$(
+        // The command line uses a few of these functions.
+        #[allow(unreachable_pub)]
         pub fn $name(
             language: $crate::words::Language,
             $($value: impl std::fmt::Display),*

@@ -11,10 +11,10 @@ use havre_core::{
     ids::{ModuleId, NodeId, OpId, Seq},
     machine::{Machine, Out},
     replication::{
-        intent::{Intent, MarkId, MarkSet},
+        intent::{DirtyRegionId, DirtyRegionSet, Intent},
         source::{
             ApplyOutcome, PeerInput, ReplicationSource, RequestTicket, ResyncInput, SourceAction,
-            SourceConfig, SourceInput, SourceMode, SourceOrder, SourceRequest, SourceRequestKind,
+            SourceCommand, SourceConfig, SourceInput, SourceMode, SourceRequest, SourceRequestKind,
         },
         stream::{STREAM_PROTOCOL, StreamHello},
     },
@@ -28,8 +28,8 @@ const CHANGES: u64 = 2_000_000;
 fn main() {
     let reference = map_update();
     println!("BTreeMap update, {MARKS} keys: {reference:.0} ns");
-    for (name, enlisted) in [("without target", false), ("shipped to a target", true)] {
-        let cost = changes(enlisted);
+    for (name, in_sync) in [("without target", false), ("shipped to a target", true)] {
+        let cost = changes(in_sync);
         println!("change {name}: {cost:.0} ns = {:.1} x the map update", cost / reference);
     }
 }
@@ -51,18 +51,22 @@ fn map_update() -> f64 {
     })
 }
 
-fn changes(enlisted: bool) -> f64 {
+fn changes(in_sync: bool) -> f64 {
     let mut out = Out::new();
-    let mut source = source(enlisted, &mut out);
+    let mut source = source(in_sync, &mut out);
     let mut shipped = 0;
     let mut now = 1_000_000_000;
     let cost = measure(|n| {
         now += 1_000;
         let at = Instant::from_nanos(now);
         let ticket = RequestTicket((n % 16) as u32);
-        let marks = MarkSet::one(MarkId(mix(n) % MARKS));
-        let change =
-            SourceRequest { kind: SourceRequestKind::Change, bytes: 4_096, marks, commutes: true };
+        let dirty_regions = DirtyRegionSet::one(DirtyRegionId(mix(n) % MARKS));
+        let change = SourceRequest {
+            kind: SourceRequestKind::Change,
+            bytes: 4_096,
+            dirty_regions,
+            commutes: true,
+        };
         source.handle(at, SourceInput::Submit { ticket, change }, &mut out);
         let applied = ApplyOutcome::Changed;
         source.handle(at, SourceInput::Applied { ticket, applied }, &mut out);
@@ -71,11 +75,11 @@ fn changes(enlisted: bool) -> f64 {
                 shipped = seq.0;
             }
         }
-        if enlisted && n % 32 == 0 {
+        if in_sync && n % 32 == 0 {
             acknowledge(&mut source, at, shipped, &mut out);
         }
     });
-    assert_eq!(shipped > 0, enlisted, "changes take the path that is measured");
+    assert_eq!(shipped > 0, in_sync, "changes take the path that is measured");
     cost
 }
 
@@ -90,7 +94,7 @@ fn acknowledge(
     out.drain();
 }
 
-fn source(enlisted: bool, out: &mut Out<SourceAction>) -> ReplicationSource {
+fn source(in_sync: bool, out: &mut Out<SourceAction>) -> ReplicationSource {
     let generation = Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Forced };
     let config = SourceConfig {
         module: ModuleId(1),
@@ -104,15 +108,15 @@ fn source(enlisted: bool, out: &mut Out<SourceAction>) -> ReplicationSource {
         checkpoint_period: Duration::from_secs(10),
         syncs_prove: true,
     };
-    let intent = Intent::recovered((0..MARKS).map(MarkId));
+    let intent = Intent::recovered((0..MARKS).map(DirtyRegionId));
     let mut source = ReplicationSource::new(config, generation, intent, Rng::new(1));
-    if enlisted {
-        enlist(&mut source, generation, out);
+    if in_sync {
+        enter_sync(&mut source, generation, out);
     }
     source
 }
 
-fn enlist(source: &mut ReplicationSource, generation: Generation, out: &mut Out<SourceAction>) {
+fn enter_sync(source: &mut ReplicationSource, generation: Generation, out: &mut Out<SourceAction>) {
     let hello = StreamHello {
         protocol: STREAM_PROTOCOL,
         module: ModuleId(1),
@@ -120,19 +124,19 @@ fn enlist(source: &mut ReplicationSource, generation: Generation, out: &mut Out<
         generation,
         resume: None,
     };
-    let order = SourceOrder::Admit { full: false };
+    let command = SourceCommand::Admit { full: false };
     let inputs = [
-        SourceInput::Order { op: OpId(1), order },
+        SourceInput::Command { op: OpId(1), command },
         SourceInput::Peer(PeerInput::Connected(hello)),
-        SourceInput::Peer(PeerInput::Marks { marks: Vec::new(), last: true }),
+        SourceInput::Peer(PeerInput::DirtyRegions { dirty_regions: Vec::new(), last: true }),
     ];
     for input in inputs {
         source.handle(Instant::from_nanos(1), input, out);
     }
-    while source.mode() != SourceMode::Enlisted {
-        let orders: Vec<SourceAction> = out.drain().collect();
-        for order in orders {
-            if let SourceAction::CopyItem { item } = order {
+    while source.mode() != SourceMode::InSync {
+        let commands: Vec<SourceAction> = out.drain().collect();
+        for command in commands {
+            if let SourceAction::CopyItem { item } = command {
                 let (bytes_compared, bytes_copied) = (1, 0);
                 let done = ResyncInput::Done { item, bytes_compared, bytes_copied };
                 source.handle(Instant::from_nanos(1), SourceInput::Resync(done), out);

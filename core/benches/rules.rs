@@ -25,7 +25,7 @@ fn main() {
         let name = ResourceName::new("tcp", &id);
         let place = resources.place(&name, Instant::ZERO).expect("there is room");
         resources.set_active(Instant::ZERO, place, true, "tcpcheck");
-        resources.set(Instant::ZERO, place, ResourceState::Up, ("tcpcheck", ""));
+        resources.set(Instant::ZERO, place, ResourceState::Up, "tcpcheck", "");
         rules.push(FailoverRule::down(
             &format!("t_{id}"),
             "tcp",
@@ -35,7 +35,7 @@ fn main() {
     }
     let bound = BoundRules::new(rules, &resources);
     println!("{RESOURCES} resources, all up: {:.1} us", micros(&bound, &resources));
-    resources.set(Instant::ZERO, RESOURCES - 1, ResourceState::Down, ("tcpcheck", ""));
+    resources.set(Instant::ZERO, RESOURCES - 1, ResourceState::Down, "tcpcheck", "");
     println!("{RESOURCES} resources, the last down: {:.1} us", micros(&bound, &resources));
 }
 

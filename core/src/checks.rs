@@ -10,11 +10,11 @@
 //! do it in its present state (if it refuses, it is asked again later).
 
 pub mod checker;
+mod command;
 mod configure;
 pub mod failover;
-pub mod loopguard;
-mod order;
 mod repair;
+pub mod restart_limit;
 pub mod settings;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,12 +36,12 @@ use crate::{
 use self::{
     checker::{Checker, RunningClasses, earliest_of},
     failover::{FailoverMachine, FailoverOutput, ModuleActivity},
-    loopguard::LoopGuard,
     repair::{Detection, RepeatedRepairs},
+    restart_limit::RestartLimit,
     settings::ChecksSettings,
 };
 
-pub use self::{order::ChecksOrder, repair::RefusedRepairs};
+pub use self::{command::ChecksCommand, repair::RefusedRepairs};
 
 /// Set in the [`OpId`] of every order of the checks, clear in those of the module's other parts.
 const OP_BIT: u64 = 1 << 46;
@@ -77,7 +77,7 @@ pub enum ChecksInput {
     /// The start script of this name failed.
     StartFailed(&'static str),
     /// An administrator or a script gives an order that concerns the checks.
-    Asked(crate::ids::RequestId, ChecksOrder),
+    Asked(crate::ids::RequestId, ChecksCommand),
 }
 
 /// What the module is asked to do.
@@ -120,7 +120,7 @@ pub struct Checks {
     /// drops them; one whose application kept running keeps them.
     inherited: bool,
     failover: FailoverMachine,
-    guard: LoopGuard,
+    restart_limit: RestartLimit,
     record: ChecksRecord,
     /// Writes of the record that are under way, each with the call to make when it has ended.
     writes: VecDeque<(OpId, Option<ModuleCall>)>,
@@ -135,6 +135,13 @@ pub struct Checks {
     /// The checkers of the application pause meanwhile: a restart would repair nothing, and a few
     /// snapshots would exhaust `maxloop`.
     disk_stalls: bool,
+}
+
+/// Who has set a resource, and why.
+#[derive(Debug, Clone, Copy)]
+pub struct ResourceCause<'a> {
+    pub by: &'a str,
+    pub detail: &'a str,
 }
 
 impl Checks {
@@ -153,7 +160,7 @@ impl Checks {
         let checkers = settings.checkers.iter().map(|c| Checker::new(module, c.clone())).collect();
         let bound = BoundRules::new(settings.rules.clone(), &resources);
         let failover = FailoverMachine::new(bound, settings.period, settings.handle_time);
-        let guard = LoopGuard::new(settings.guard, &record, now);
+        let restart_limit = RestartLimit::new(settings.restart_limit, &record, now);
         let mut checks = Self {
             module,
             settings,
@@ -164,7 +171,7 @@ impl Checks {
             checkers,
             inherited: !record.classes.is_empty(),
             failover,
-            guard,
+            restart_limit,
             record,
             writes: VecDeque::new(),
             handlers: BTreeMap::new(),
@@ -215,7 +222,7 @@ impl Checks {
         ChecksStatus {
             resources: self.resources.status(),
             rule: self.failover.status(),
-            guard: self.guard.status(now),
+            restart_limit: self.restart_limit.status(now),
             switches: self.record.switches,
             never_enabled: self.never_enabled(),
         }
@@ -233,7 +240,7 @@ impl Checks {
 
     /// Writes the record, and makes the call when the write has ended.
     fn persist(&mut self, now: Instant, call: Option<ModuleCall>, out: &mut Out<ChecksOutput>) {
-        self.guard.save(now, &mut self.record);
+        self.restart_limit.save(now, &mut self.record);
         let op = Self::take_op(&mut self.ops, self.module);
         let record = Record::Checks { module: self.module, record: self.record.clone() };
         out.push(ChecksOutput::Effect(Effect::Persist { op, record }));
@@ -285,7 +292,13 @@ impl Checks {
             match action {
                 checker::CheckerOutput::Effect(effect) => out.push(ChecksOutput::Effect(effect)),
                 checker::CheckerOutput::Report(state, detail) => {
-                    self.set(now, self.places[index], state, (by, &detail), out);
+                    self.set(
+                        now,
+                        self.places[index],
+                        state,
+                        ResourceCause { by, detail: &detail },
+                        out,
+                    );
                 }
                 checker::CheckerOutput::Detected(detail) => self.act(now, index, &detail, out),
             }
@@ -298,10 +311,10 @@ impl Checks {
         now: Instant,
         place: usize,
         state: ResourceState,
-        (by, detail): (&str, &str),
+        ResourceCause { by, detail }: ResourceCause<'_>,
         out: &mut Out<ChecksOutput>,
     ) {
-        if self.resources.set(now, place, state, (by, detail)) {
+        if self.resources.set(now, place, state, by, detail) {
             let resource = self.resources.cells()[place].name.to_string();
             let (by, detail) = (by.to_owned(), detail.to_owned());
             self.notify(EventKind::ResourceChanged { resource, state, by, detail }, out);
@@ -332,7 +345,13 @@ impl Checks {
             }
             for (name, state, rule) in std::mem::take(&mut found.assignments) {
                 if let Some(place) = self.resources.place(&name, now) {
-                    self.set(now, place, state, (&rule, "by a rule"), out);
+                    self.set(
+                        now,
+                        place,
+                        state,
+                        ResourceCause { by: &rule, detail: "by a rule" },
+                        out,
+                    );
                 }
             }
             self.failover.bound.refresh(&self.resources);
@@ -392,14 +411,14 @@ impl Machine for Checks {
             ChecksInput::PeerResources(states) => self.peer_resources(now, &states),
             ChecksInput::Component(name, state) => {
                 if let Some(place) = self.resources.place(&name, now) {
-                    self.set(now, place, state, ("heart", ""), out);
+                    self.set(now, place, state, ResourceCause { by: "heart", detail: "" }, out);
                 }
             }
             ChecksInput::Neighbour(name, ready, starts) => {
                 self.neighbour(now, &name, ready, starts, out)
             }
             ChecksInput::Administered => {
-                if self.guard.reset() {
+                if self.restart_limit.reset() {
                     self.persist(now, None, out);
                 }
             }
@@ -409,7 +428,7 @@ impl Machine for Checks {
                 self.detected(now, found, out);
             }
             ChecksInput::StartFailed(script) => self.start_failed(now, script, out),
-            ChecksInput::Asked(request, order) => self.asked(now, request, order, out),
+            ChecksInput::Asked(request, command) => self.asked(now, request, command, out),
         }
         self.ask(now, out);
         self.evaluate(now, out);
@@ -419,7 +438,7 @@ impl Machine for Checks {
         if self.deadline().is_none_or(|at| now < at) {
             return;
         }
-        if self.guard.retry(now) {
+        if self.restart_limit.retry(now) {
             let by = Actor::Retry;
             let call = ModuleCall { verb: ModuleAction::Start, by, services: None, wait: None };
             self.persist(now, Some(call), out);
@@ -430,7 +449,7 @@ impl Machine for Checks {
 
     fn deadline(&self) -> Option<Instant> {
         let checkers = earliest_of(&self.checkers);
-        earliest(earliest(checkers, self.failover.deadline()), self.guard.deadline())
+        earliest(earliest(checkers, self.failover.deadline()), self.restart_limit.deadline())
     }
 }
 

@@ -105,7 +105,8 @@ pub struct ChecksStatus {
     pub resources: Vec<ResourceStatus>,
     /// The rule that decides at present.
     pub rule: Option<RuleStatus>,
-    pub guard: LoopStatus,
+    #[serde(rename = "guard")]
+    pub restart_limit: LoopStatus,
     pub switches: SwitchPositions,
     /// Checkers of a custom class that nobody has enabled or disabled since the module started.
     #[serde(default)]

@@ -13,6 +13,7 @@ pub mod checker;
 pub mod cluster;
 pub mod difference;
 pub mod edit;
+pub mod effective;
 pub mod error;
 mod macros;
 pub mod module;

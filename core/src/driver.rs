@@ -83,10 +83,10 @@ fn length(bytes: &[u8]) -> [u8; 4] {
 }
 
 /// Digest of the orders that a machine gave in one step.
-pub fn digest<A: Serialize>(orders: &[A]) -> [u8; 4] {
+pub fn digest<A: Serialize>(commands: &[A]) -> [u8; 4] {
     // Orders that cannot be encoded hash as empty bytes: unlike an empty list, and the same in both
     // runs.
-    let bytes = bincode::serde::encode_to_vec(orders, bincode::config::standard());
+    let bytes = bincode::serde::encode_to_vec(commands, bincode::config::standard());
     let digest = fnv1a(&bytes.unwrap_or_default());
     ((digest >> 32 ^ digest) as u32).to_le_bytes()
 }

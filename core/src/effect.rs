@@ -11,22 +11,25 @@ use crate::{
     config::module::ModuleConfig,
     event::Event,
     filter::{
-        FilterNews, FilterRequest,
+        FilterEvent, FilterRequest,
         explain::{Explanation, PacketQuestion},
     },
     generation::{Editions, Generation, Lineage},
     ids::{CheckerId, Epoch, Incarnation, LinkId, ModuleId, NodeId, OpId, RequestId, Seq},
     probe::{Finding, Probe},
     resource::{ResourceName, ResourceState},
-    status::{KeptAside, NodeStatus, ResyncProgress, StorageTarget, VirtualIp},
+    status::{
+        NodeStatus, QuarantinedFiles, Refusal, RefusalCode, ResyncProgress, StorageTarget,
+        VirtualIp,
+    },
     time::Instant,
     wire::message::Message,
 };
 
-mod order;
+mod command;
 mod script;
 
-pub use order::{LoopGuardOrder, ModuleOrder};
+pub use command::{ModuleCommand, RestartLimitCommand};
 pub use script::{ScriptAction, ScriptCall, ScriptEnd, ScriptName};
 
 /// Something that happened outside, told to a node.
@@ -61,13 +64,15 @@ pub enum NodeInput {
     Volume {
         module: ModuleId,
         /// What happened.
-        news: VolumeNews,
+        #[serde(rename = "news")]
+        event: VolumeEvent,
     },
     /// A module's packet filter has news.
     Filter {
         module: ModuleId,
         /// What happened.
-        news: FilterNews,
+        #[serde(rename = "news")]
+        event: FilterEvent,
     },
     /// A checker that is watched ([`Effect::Watch`]) reports.
     Checked {
@@ -125,7 +130,7 @@ pub struct ModuleRecord {
     pub started: bool,
     /// Highest epoch under which this node held the right to run.
     pub epoch: Epoch,
-    /// The copy became `Outdated` while it was `Unsettled`, so it may still lack what was received
+    /// The copy became `Outdated` while it was `NotFlushed`, so it may still lack what was received
     /// last.
     #[serde(default)]
     pub unflushed: bool,
@@ -248,7 +253,11 @@ pub enum Command {
     /// Run a module no more. Refused unless it is stopped and everything of it is durable.
     Remove { module: ModuleId },
     /// An order to one module.
-    Module { module: ModuleId, order: ModuleOrder },
+    Module {
+        module: ModuleId,
+        #[serde(rename = "order")]
+        command: ModuleCommand,
+    },
     /// Which node of a farm takes a packet, and why.
     Explain {
         module: ModuleId,
@@ -259,7 +268,8 @@ pub enum Command {
     ModuleBy {
         module: ModuleId,
         /// The order: restart, stopstart, stop or swap.
-        order: ModuleOrder,
+        #[serde(rename = "order")]
+        command: ModuleCommand,
         /// Who found something.
         detector: String,
     },
@@ -288,7 +298,13 @@ pub enum Command {
         on: bool,
     },
     /// Ask or change the loop guard of a module.
-    Loop { module: ModuleId, verb: LoopGuardOrder },
+    Loop { module: ModuleId, verb: RestartLimitCommand },
+}
+
+impl Answer {
+    pub fn refused(code: RefusalCode, text: impl Into<String>) -> Self {
+        Self::Refused(Refusal::new(code, text))
+    }
 }
 
 /// The answer to a [`Command`].
@@ -305,7 +321,7 @@ pub enum Answer {
     /// The order was accepted and is under way.
     Accepted,
     /// The order was refused; the text says why and what to do.
-    Refused(String),
+    Refused(Refusal),
     /// The state of the loop guard, after the command.
     Loop(LoopStatus),
 }
@@ -395,7 +411,8 @@ pub enum Effect {
     },
     /// Tell the independent guard until when the module may serve here. If that moment comes and
     /// nothing more was said, the guard removes address and application, whatever the daemon does.
-    Guard {
+    #[serde(rename = "Guard")]
+    Watchdog {
         module: ModuleId,
         /// `None`: nothing serves here, the guard need not watch.
         until: Option<Instant>,
@@ -434,8 +451,8 @@ pub enum VolumeRequest {
     Serve {
         /// The generation under which changes are made.
         generation: Generation,
-        /// That generation is not on record yet: nothing is acknowledged before `Solo`, and
-        /// [`VolumeNews::BarrierHeld`] tells when something waits for it.
+        /// That generation is not on record yet: nothing is acknowledged before `Standalone`, and
+        /// [`VolumeEvent::BarrierHeld`] tells when something waits for it.
         held: bool,
     },
     /// Source: let the peer's data path connect, resynchronise it, then ship changes to it.
@@ -448,7 +465,8 @@ pub enum VolumeRequest {
     },
     /// Source: barriers no longer wait for the peer; changes are marked. Ordered only once
     /// the new generation is durable wherever it must be.
-    Solo {
+    #[serde(rename = "Solo")]
+    Standalone {
         /// The generation from now on.
         generation: Generation,
     },
@@ -459,7 +477,8 @@ pub enum VolumeRequest {
         generation: Generation,
         /// Quarantine differing files under this generation's name. It differs from `generation`
         /// only after a split brain.
-        keep_aside: Option<Generation>,
+        #[serde(rename = "keep_aside")]
+        quarantine_as: Option<Generation>,
         /// Compare everything: the dirty regions do not cover what differs.
         full: bool,
     },
@@ -501,7 +520,7 @@ pub struct SourceActivity {
 
 /// News of a data path that nobody ordered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum VolumeNews {
+pub enum VolumeEvent {
     /// Resynchronisation goes on.
     Progress(ResyncProgress),
     /// Source: the peer holds everything durably, and barriers wait for it from now on.
@@ -513,9 +532,9 @@ pub enum VolumeNews {
         bytes_copied: u64,
     },
     /// The other data path is gone, refuses, or is too slow. A source that was caught up
-    /// completes no barrier until `Solo` or until the peer is caught up again.
+    /// completes no barrier until `Standalone` or until the peer is caught up again.
     PeerLost { reason: String },
-    /// The first request waits for `Solo` at a source that was opened with `held`.
+    /// The first request waits for `Standalone` at a source that was opened with `held`.
     BarrierHeld,
     /// The local disk or mount failed: this copy cannot be relied on until it is
     /// resynchronised.
@@ -524,7 +543,8 @@ pub enum VolumeNews {
         error: String,
     },
     /// The unacknowledged quarantine folders of this node; replaces what was said before.
-    KeptAside(Vec<KeptAside>),
+    #[serde(rename = "KeptAside")]
+    QuarantinedFiles(Vec<QuarantinedFiles>),
     /// The two data paths cannot connect or resynchronise, and go on trying.
     Trouble {
         /// Why, and what to do.

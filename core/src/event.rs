@@ -8,7 +8,7 @@ use crate::{
     generation::Generation,
     ids::{Epoch, ModuleId, NodeId},
     resource::ResourceState,
-    status::{KeptAside, Phase, State, StateReason, WaitReason},
+    status::{Phase, QuarantinedFiles, State, StateReason, WaitReason},
 };
 
 /// Why a detection orders an action, and how many there were before.
@@ -172,12 +172,14 @@ pub enum EventKind {
     /// A new generation is durable.
     GenerationBegun(Generation),
     /// The right to run was obtained or renewed under a new epoch.
-    RightObtained {
+    #[serde(rename = "RightObtained")]
+    LeaseObtained {
         /// The epoch, if a witness granted it.
         epoch: Option<Epoch>,
     },
     /// The right to run was lost.
-    RightLost,
+    #[serde(rename = "RightLost")]
+    LeaseLost,
     /// A heartbeat link changed.
     LinkChanged {
         /// The other end.
@@ -250,7 +252,8 @@ pub enum EventKind {
     /// A detector found something, in the words that operators know.
     Detected(String),
     /// After a split brain, data of this node that differed are kept in this directory.
-    KeptAside(KeptAside),
+    #[serde(rename = "KeptAside")]
+    QuarantinedFiles(QuarantinedFiles),
     /// Something went wrong; the text says what to do.
     Failure(String),
     /// Free text of a script or of the runtime.
@@ -280,14 +283,14 @@ impl EventKind {
             | Self::ReplicationLost { .. }
             | Self::Detected(_)
             | Self::Warning(_)
-            | Self::KeptAside(_)
+            | Self::QuarantinedFiles(_)
             | Self::LinkChanged { up: false, .. }
             | Self::ScriptEnded { ok: false, .. } => EventLevel::Warning,
-            Self::RightLost
+            Self::LeaseLost
             | Self::SplitBrain { .. }
             | Self::MemberRefused { .. }
             | Self::Failure(_) => EventLevel::Critical,
-            Self::GenerationBegun(_) | Self::RightObtained { .. } | Self::Message(_) => {
+            Self::GenerationBegun(_) | Self::LeaseObtained { .. } | Self::Message(_) => {
                 EventLevel::Info
             }
         }

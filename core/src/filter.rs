@@ -46,7 +46,7 @@ pub enum FilterRequest {
 
 /// News of a packet filter that nobody ordered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FilterNews {
+pub enum FilterEvent {
     /// Connections to the virtual addresses, looked at about once per second while a table stands.
     Connections {
         /// Number of the table by which they were looked at.

@@ -26,7 +26,8 @@ pub enum Origin {
     /// An administrator forced this node to be primary (`prim`).
     Forced,
     /// A primary went on without its secondary.
-    Solo,
+    #[serde(rename = "Solo")]
+    Standalone,
     /// A secondary took over.
     Failover,
 }
@@ -67,13 +68,14 @@ pub enum CopyState {
     /// Follows a primary whose barriers return when this node has received their bytes: as
     /// `Consistent` while this run of the daemon lasts. After it, what was in memory only may be
     /// missing. Never shown to others ([`Lineage::shown`]), who need not know this state.
-    Unsettled,
+    #[serde(rename = "Unsettled")]
+    NotFlushed,
 }
 
 impl CopyState {
     /// Whether the copy is complete and, as far as this node knows, not left behind by the peer.
     pub const fn is_whole(self) -> bool {
-        matches!(self, Self::Consistent | Self::Unsettled)
+        matches!(self, Self::Consistent | Self::NotFlushed)
     }
 }
 
@@ -154,7 +156,7 @@ impl Lineage {
     /// The lineage as others are told it. `live`: the daemon that received the data still runs, so
     /// that nothing it holds in memory only is lost.
     pub fn shown(mut self, live: bool) -> Self {
-        if self.copy == CopyState::Unsettled {
+        if self.copy == CopyState::NotFlushed {
             self.copy = if live { CopyState::Consistent } else { CopyState::Inconsistent };
         }
         self

@@ -16,12 +16,22 @@ pub fn encode(machine: &impl Serialize) -> Option<Vec<u8>> {
     bincode::serde::encode_to_vec(machine, bincode::config::standard()).ok()
 }
 
+/// Why bytes are not the encoding of a value.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    #[error(transparent)]
+    Decode(#[from] bincode::error::DecodeError),
+    #[error("bytes are left over")]
+    TrailingBytes,
+    #[error("an entry of {0} bytes is too long")]
+    TooLong(usize),
+}
+
 /// Restores the machine from an image; the error says what is wrong with it.
-pub fn decode<M: DeserializeOwned>(image: &[u8]) -> Result<M, String> {
+pub fn decode<M: DeserializeOwned>(image: &[u8]) -> Result<M, ImageError> {
     let config = bincode::config::standard().with_limit::<IMAGE_BYTES_MAX>();
-    let (machine, used) =
-        bincode::serde::decode_from_slice(image, config).map_err(|error| error.to_string())?;
-    if used == image.len() { Ok(machine) } else { Err("bytes are left over".to_owned()) }
+    let (machine, used) = bincode::serde::decode_from_slice(image, config)?;
+    if used == image.len() { Ok(machine) } else { Err(ImageError::TrailingBytes) }
 }
 
 /// Reads a [`StaticText`] and leaks its memory, which is safe because only replays do this, and

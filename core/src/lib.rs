@@ -44,16 +44,16 @@
 //! | Does a primary go on without its secondary? | `module/mirror/primary.rs` | `lose_secondary` |
 //! | Is the application fenced? | `module/mirror/primary.rs` | `fence` |
 //! | What follows from a failed or hanging disk? | `module/mirror/health.rs` | `act_on_health` |
-//! | Does a failed start go back? | `module/mirror/handback.rs` | `fails_back` |
+//! | Does a failed start go back? | `module/mirror/failback.rs` | `fails_back` |
 //! | Was a node restored from a snapshot? | `module/mirror/edition.rs` | `is_restored` |
-//! | Is an order refused, and why? | `module/mirror/order.rs` | `refusal` |
+//! | Is an order refused, and why? | `module/mirror/command.rs` | `refusal` |
 //! | Which steps has a start, a stop, a takeover? | `module/procedure.rs` | `promote` |
 //! | When does a write return? | `replication/source/foreground.rs` | `applied` |
 //! | When does a flush (fsync) return? | `replication/source/foreground.rs` | `wait_for_barrier` |
 //! | When has the secondary received a write? | `replication/target.rs` | `acknowledge` |
 //! | What is copied after an interruption? | `replication/source/resync.rs` | `begin_pass` |
 //! | What does a failed checker lead to? | `checks/failover.rs` | `look` |
-//! | When do repairs give up? | `checks/loopguard.rs` | `detected` |
+//! | When do repairs give up? | `checks/restart_limit.rs` | `detected` |
 //! | Is a mirror protected? | `verdict/mirror.rs` | `weakness` |
 //! | Which node of a farm takes a client? | `farm/buckets.rs` | `owner` |
 //!
@@ -70,8 +70,8 @@
 //! - **A command:** a function in its group's file in `runtime/src/cli/`; its variant, and its arm
 //!   in `execute_on`, both in `runtime/src/cli.rs`. `not_remote` in `runtime/src/cli/hosts.rs` says
 //!   whether `-H` may send it to other nodes.
-//! - **An order to a module:** `effect/order.rs`, `module/mirror/order.rs`, `module/farm/order.rs`;
-//!   its word is in `runtime/src/api/order.rs`.
+//! - **An order to a module:** `effect/command.rs`, `module/mirror/command.rs`, `module/farm/command.rs`;
+//!   its word is in `runtime/src/api/command.rs`.
 //! - **An operating system:** a crate like `runtime-linux`; see `docs/internals/other-systems.md`.
 //!
 //! `cargo xtask docs` writes the reference anew after any of them.

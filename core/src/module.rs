@@ -20,15 +20,15 @@ use crate::{
         cluster::ClusterConfig,
         module::{ModuleConfig, ServiceMode},
     },
-    effect::{Effect, ModuleOrder, Outcome, SavedModule, VolumeNews},
-    filter::{FilterNews, FilterTable},
+    effect::{Effect, ModuleCommand, Outcome, SavedModule, VolumeEvent},
+    filter::{FilterEvent, FilterTable},
     ids::{Incarnation, LinkId, ModuleId, NodeId, OpId, RequestId},
     machine::{Machine, Out, earliest},
-    membership::link::HeartbeatVerdict,
+    membership::link::HeartbeatOutcome,
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{Claim, ClaimVerdict, FarmSummary, MirrorSummary, WitnessReply},
+    wire::message::{Claim, ClaimDecision, FarmSummary, MirrorSummary, WitnessReply},
 };
 
 use self::{
@@ -46,6 +46,20 @@ pub struct Promises {
     /// Before this moment this node must not ask the witness for the lease: its heartbeats backed
     /// the peer as primary.
     pub witness_from: Instant,
+}
+
+/// A module's number and its configuration.
+#[derive(Debug, Clone, Copy)]
+pub struct NumberedModule<'a> {
+    pub id: ModuleId,
+    pub setup: &'a ModuleSetup,
+}
+
+/// The cluster, and which of its nodes this one is.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalNode<'a> {
+    pub cluster: &'a ClusterConfig,
+    pub node: NodeId,
 }
 
 impl Promises {
@@ -89,17 +103,17 @@ pub enum ModuleInput {
     /// A heartbeat of the peer of a mirror.
     Heard {
         link: LinkId,
-        heard: HeartbeatVerdict,
+        heard: HeartbeatOutcome,
         /// What it says of this module; `None` if the peer does not run it.
-        beat: Option<MirrorSummary>,
+        summary: Option<MirrorSummary>,
     },
     /// A heartbeat of another member of a farm.
     HeardFarm {
         from: NodeId,
         link: LinkId,
-        heard: HeartbeatVerdict,
+        heard: HeartbeatOutcome,
         /// What it says of this module.
-        beat: Option<FarmSummary>,
+        summary: Option<FarmSummary>,
     },
     /// A datagram that is sealed with another key names this member as its sender; see
     /// [`crate::effect::NodeInput::OtherKey`].
@@ -110,14 +124,14 @@ pub enum ModuleInput {
     ClaimAnswered {
         /// Number of the claim.
         nonce: u64,
-        verdict: ClaimVerdict,
+        verdict: ClaimDecision,
     },
     WitnessAnswered(WitnessReply),
-    Ordered(RequestId, ModuleOrder),
+    Commanded(RequestId, ModuleCommand),
     /// An effect was carried out, or failed.
     Completed(OpId, Outcome),
-    Volume(VolumeNews),
-    Filter(FilterNews),
+    Volume(VolumeEvent),
+    Filter(FilterEvent),
     Watch(watch::ModuleChecksInput),
 }
 
@@ -137,34 +151,40 @@ pub struct Module {
 
 impl Module {
     pub fn new(
-        (id, setup): (ModuleId, &ModuleSetup),
-        (cluster, node): (&ClusterConfig, NodeId),
+        NumberedModule { id, setup }: NumberedModule<'_>,
+        LocalNode { cluster, node }: LocalNode<'_>,
         beginning: &ModuleStart,
         rng: Rng,
         now: Instant,
     ) -> Self {
         let mut kind = match setup.config.service.mode {
             ServiceMode::Mirror => {
-                let pair = MirrorModule::new((id, setup), (cluster, node), beginning, rng, now);
+                let pair = MirrorModule::new(
+                    NumberedModule { id, setup },
+                    LocalNode { cluster, node },
+                    beginning,
+                    rng,
+                    now,
+                );
                 MirrorOrFarm::Mirror(Box::new(pair))
             }
             ServiceMode::Farm | ServiceMode::Light => {
-                let settings = farm::FarmSettings::new((id, setup), cluster, node);
+                let settings = farm::FarmSettings::new(id, setup, cluster, node);
                 MirrorOrFarm::Farm(Box::new(FarmModule::new(settings, beginning, now)))
             }
         };
         let links = setup.config.link_labels();
-        let watch = ModuleChecks::new((id, &setup.name, &setup.config), &links, beginning, now);
+        let watch = ModuleChecks::new(NumberedModule { id, setup }, &links, beginning, now);
         // A module that is not started orders nothing in response, so the output is dropped.
         watch.introduce(now, &mut kind, &mut Out::new());
         Self { kind, watch }
     }
 
     /// What heartbeats say of a mirror; `None` for a farm.
-    pub fn beat(&self) -> Option<MirrorSummary> {
+    pub fn summary(&self) -> Option<MirrorSummary> {
         match &self.kind {
             MirrorOrFarm::Mirror(pair) => {
-                Some(MirrorSummary { resources: self.watch.exported(), ..pair.beat() })
+                Some(MirrorSummary { resources: self.watch.exported(), ..pair.summary() })
             }
             MirrorOrFarm::Farm(_) => None,
         }
@@ -179,7 +199,7 @@ impl Module {
     /// packet filter does.
     pub fn farm_beat(&self) -> Option<FarmSummary> {
         match &self.kind {
-            MirrorOrFarm::Farm(farm) => farm.beat(),
+            MirrorOrFarm::Farm(farm) => farm.summary(),
             MirrorOrFarm::Mirror(_) => None,
         }
     }
@@ -210,9 +230,9 @@ impl Module {
 
     /// Whether `beat` says something new that its sender waits to have acknowledged, so that the
     /// next heartbeat to it must not wait for its turn.
-    pub fn owes_answer(&self, from: NodeId, beat: &FarmSummary) -> bool {
+    pub fn owes_answer(&self, from: NodeId, summary: &FarmSummary) -> bool {
         match &self.kind {
-            MirrorOrFarm::Farm(farm) => farm.owes_answer(from, beat),
+            MirrorOrFarm::Farm(farm) => farm.owes_answer(from, summary),
             MirrorOrFarm::Mirror(_) => false,
         }
     }
@@ -306,21 +326,21 @@ impl Machine for Module {
             ModuleInput::Watch(_) => {}
             ModuleInput::Completed(op, _) if ModuleChecks::owns(*op) => {}
             // The daemon ends. Only an order of an administrator resets the loop guard.
-            ModuleInput::Ordered(_, ModuleOrder::Shutdown) => {}
-            ModuleInput::Ordered(..) => watch.administered(now, kind, out),
+            ModuleInput::Commanded(_, ModuleCommand::Shutdown) => {}
+            ModuleInput::Commanded(..) => watch.administered(now, kind, out),
             ModuleInput::Heard {
-                heard: HeartbeatVerdict::Fresh { latest: true, .. },
-                beat: Some(beat),
+                heard: HeartbeatOutcome::Fresh { latest: true, .. },
+                summary: Some(summary),
                 ..
             } => {
-                watch.peer_says(now, beat.resources.clone(), kind, out);
+                watch.peer_says(now, summary.resources.clone(), kind, out);
             }
             _ => {}
         }
         match input {
             ModuleInput::Watch(input) => return watch.handle(now, input, kind, out),
             ModuleInput::Completed(op, outcome) if ModuleChecks::owns(op) => {
-                return watch.completed(now, (op, outcome), kind, out);
+                return watch.completed(now, op, outcome, kind, out);
             }
             input => match kind {
                 MirrorOrFarm::Mirror(pair) => pair.handle(now, input, out),

@@ -33,7 +33,7 @@ mutants! {
     /// A restarted witness does not let old leases run out.
     WitnessForgetsLeases,
     /// A primary goes on alone before that is on record anywhere else.
-    SoloBeforeCommit,
+    StandaloneBeforeCommit,
     /// A node whose copy is outdated may take over.
     OutdatedMayPromote,
     /// The peer consents before its own copy is durably marked as outdated.
@@ -55,15 +55,15 @@ mutants! {
     /// A primary does not announce its address again when a network came back.
     HealNotAnnounced,
     /// A change is applied although its mark is not durable yet.
-    MarkNotAwaited,
+    IntentNotAwaited,
     /// Marks are cleared although the target may not hold the change durably.
-    ClearMarksEarly,
+    ClearDirtyRegionsEarly,
     /// A barrier completes although the target has not received what precedes it.
     AckBeforeReceipt,
     /// The source says that the target caught up while items changed since they were copied.
-    EnlistBeforeFinalPass,
+    InSyncBeforeFinalPass,
     /// A source that lost its enlisted target completes barriers by itself.
-    CompleteBarrierWhileOrphaned,
+    CompleteBarrierWhilePeerLost,
     /// A fenced source goes on completing changes as successful.
     FenceIgnored,
     /// The target says "durable" before its disk does.
@@ -73,7 +73,7 @@ mutants! {
     /// A target that is promoted does not carry out what it has received.
     PromoteWithoutDrain,
     /// The source drops the marks that the target sends at the start of a resynchronisation.
-    TargetMarksIgnored,
+    TargetDirtyRegionsIgnored,
     /// The run with the highest number is believed, wherever it comes from.
     NewestRunWins,
     /// A node of a farm takes a bucket before its former owner has let go.
@@ -97,7 +97,7 @@ mutants! {
     /// A shared checker makes a healthy application wait although no node reaches the target.
     SharedIgnored,
     /// The verdict is "protected" while the secondary is still being resynchronised.
-    VerdictTrustsHalfCopy,
+    VerdictTrustsInconsistentCopy,
     /// The verdict is "protected" although the witness that a takeover needs is silent.
     VerdictIgnoresWitness,
     /// The verdict is "protected" although a disk has failed or hangs.
@@ -115,11 +115,11 @@ mutants! {
     /// A new primary acknowledges barriers before its generation is on record.
     BarrierBeforeGeneration,
     /// The dirty regions of a file with several names go with the name that is removed.
-    FileMarksGoWithName,
+    FileDirtyRegionsGoWithName,
     /// A file that is changed through an excluded or removed name counts as not replicated.
     FileHiddenNameIgnored,
     /// New dirty regions are not appended to the write-intent log.
-    FileMarksNotLogged,
+    FileDirtyRegionsNotLogged,
     /// After a rename the secondary goes on using the directories that it keeps open.
     FileRenameKeepsParents,
     /// A resync writes into a file of the secondary that has other names there.
@@ -137,9 +137,9 @@ mutants! {
     /// A node that was restored from a snapshot passes for one that was only switched off.
     SnapshotNotNoticed,
     /// A secondary does not keep what its primary has marked.
-    SourceMarksForgotten,
+    SourceDirtyRegionsForgotten,
     /// A checkpoint clears the marks of changes that were made a moment ago.
-    RecentMarksCleared,
+    RecentDirtyRegionsCleared,
     /// A data disk without free space passes for a good one.
     FullDiskNotNoticed,
     /// A new daemon goes on with an application whose start or stop was under way.

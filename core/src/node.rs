@@ -9,29 +9,28 @@ use std::{
     time::Duration,
 };
 
+use self::{
+    configure::unknown_module,
+    heartbeats::{DueHeartbeat, PeerHeartbeats, pulses_of},
+};
 use crate::{
-    checks::ChecksOrder,
+    checks::ChecksCommand,
     config::{cluster::ClusterConfig, module::BootPolicy},
     effect::{Answer, Command, Effect, NodeInput, Route, SavedState},
     event::{Event, EventKind},
     filter::explain::explain,
     ids::{Incarnation, LinkId, ModuleId, NodeId, RequestId},
     machine::{Machine, Out, earliest},
-    membership::link::HeartbeatVerdict,
+    membership::link::HeartbeatOutcome,
     module::{
-        self, Module, ModuleSetup, ModuleStart, Promises, record::OrderNumbers,
+        self, Module, ModuleSetup, ModuleStart, Promises, record::CommandNumbers,
         watch::ModuleChecksInput,
     },
     quorum::monitor::WitnessMonitor,
     rng::Rng,
-    status::{NodeStatus, Phase, State},
+    status::{NodeStatus, Phase, RefusalCode, State},
     time::Instant,
     wire::message::{FarmHeartbeat, FarmSummary, Heartbeat, Message, MirrorSummary},
-};
-
-use self::{
-    configure::unknown_module,
-    heartbeats::{DueHeartbeat, PeerHeartbeats, pulses_of},
 };
 
 /// Version of the protocol spoken between nodes.
@@ -205,19 +204,20 @@ impl Node {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Heartbeat { incarnation, number, heard, modules: beats } = heartbeat;
         let heard = peer.hears(link, incarnation, number, heard);
-        if !matches!(heard, HeartbeatVerdict::Fresh { .. }) {
+        if !matches!(heard, HeartbeatOutcome::Fresh { .. }) {
             return;
         }
         for (id, module) in &mut self.modules {
-            let beat = beats.iter().find(|b| b.module == *id).cloned();
+            let summary = beats.iter().find(|b| b.module == *id).cloned();
             // Other pairs of the cluster may have modules of the same number.
             if !module.is_mirrored_with(from) {
-                if beat.is_some() && module.asks_witness() && self.namesakes.insert((*id, from)) {
+                if summary.is_some() && module.asks_witness() && self.namesakes.insert((*id, from))
+                {
                     out.push(same_number(*id, self.config.cluster.name_of(from)));
                 }
                 continue;
             }
-            module.handle(now, module::ModuleInput::Heard { link, heard, beat }, out);
+            module.handle(now, module::ModuleInput::Heard { link, heard, summary }, out);
         }
     }
 
@@ -232,16 +232,20 @@ impl Node {
         let Some(peer) = self.farm_peers.get_mut(&from) else { return };
         let FarmHeartbeat { incarnation, number, heard, farms } = heartbeat;
         let heard = peer.hears(link, incarnation, number, heard);
-        if !matches!(heard, HeartbeatVerdict::Fresh { .. }) {
+        if !matches!(heard, HeartbeatOutcome::Fresh { .. }) {
             return;
         }
-        for beat in farms {
-            if let Some(module) = self.modules.get_mut(&beat.module) {
-                if module.owes_answer(from, &beat) {
+        for summary in farms {
+            if let Some(module) = self.modules.get_mut(&summary.module) {
+                if module.owes_answer(from, &summary) {
                     peer.owes_answer();
                 }
-                let beat = Some(beat);
-                module.handle(now, module::ModuleInput::HeardFarm { from, link, heard, beat }, out);
+                let summary = Some(summary);
+                module.handle(
+                    now,
+                    module::ModuleInput::HeardFarm { from, link, heard, summary },
+                    out,
+                );
             }
         }
     }
@@ -264,55 +268,66 @@ impl Node {
                         let words = explanation.words(table);
                         Answer::Explained { explanation, words }
                     }
-                    None => Answer::Refused(format!(
-                        "{id} shares no address here now: it is no farm with virtual addresses, \
+                    None => Answer::refused(
+                        RefusalCode::UnknownModule,
+                        format!(
+                            "{id} shares no address here now: it is no farm with virtual addresses, \
                          or it is stopped"
-                    )),
+                        ),
+                    ),
                 };
                 out.push(Effect::Answer { request, answer });
             }
-            Command::Module { module: id, order } => match self.modules.get_mut(&id) {
-                Some(module) => {
-                    self.boots.remove(&id);
-                    module.handle(now, module::ModuleInput::Ordered(request, order), out);
+            Command::Module { module: id, command: module_command } => {
+                match self.modules.get_mut(&id) {
+                    Some(module) => {
+                        self.boots.remove(&id);
+                        module.handle(
+                            now,
+                            module::ModuleInput::Commanded(request, module_command),
+                            out,
+                        );
+                    }
+                    None => out.push(Effect::Answer { request, answer: unknown_module(id) }),
                 }
-                None => out.push(Effect::Answer { request, answer: unknown_module(id) }),
-            },
-            Command::ModuleBy { module, order, detector } => {
-                let input = ModuleChecksInput::Detected(request, order, detector);
-                self.watch(now, (request, module), input, out);
+            }
+            Command::ModuleBy { module, command: module_command, detector } => {
+                let input = ModuleChecksInput::Detected(request, module_command, detector);
+                self.watch(now, request, module, input, out);
             }
             Command::SetResource { module, resource, state, by, history } => {
-                let order = ChecksOrder::Set { resource, state, by, history };
-                self.order_checks(now, (request, module), order, out);
+                let module_command = ChecksCommand::Set { resource, state, by, history };
+                self.command_checks(now, request, module, module_command, out);
             }
             Command::Switch { module, switch, on } => {
-                self.order_checks(now, (request, module), ChecksOrder::Switch(switch, on), out);
+                self.command_checks(now, request, module, ChecksCommand::Switch(switch, on), out);
             }
             Command::Class { module, class, on } => {
-                self.order_checks(now, (request, module), ChecksOrder::Class(class, on), out);
+                self.command_checks(now, request, module, ChecksCommand::Class(class, on), out);
             }
             Command::Loop { module, verb } => {
-                self.order_checks(now, (request, module), ChecksOrder::Loop(verb), out);
+                self.command_checks(now, request, module, ChecksCommand::Loop(verb), out);
             }
         }
     }
 
-    fn order_checks(
+    fn command_checks(
         &mut self,
         now: Instant,
-        (request, module): (RequestId, ModuleId),
-        order: ChecksOrder,
+        request: RequestId,
+        module: ModuleId,
+        command: ChecksCommand,
         out: &mut Out<Effect>,
     ) {
-        self.watch(now, (request, module), ModuleChecksInput::Asked(request, order), out);
+        self.watch(now, request, module, ModuleChecksInput::Asked(request, command), out);
     }
 
     /// Passes an input to the checks of a module.
     fn watch(
         &mut self,
         now: Instant,
-        (request, id): (RequestId, ModuleId),
+        request: RequestId,
+        id: ModuleId,
         input: ModuleChecksInput,
         out: &mut Out<Effect>,
     ) {
@@ -347,18 +362,18 @@ impl Node {
     fn settle(&mut self, now: Instant, out: &mut Out<Effect>) {
         self.tell_neighbours(now, out);
         self.look_at_witness(now, out);
-        self.beat(now, out);
+        self.summary(now, out);
     }
 
     /// Sends the heartbeats that are due, and at once those that carry news.
-    fn beat(&mut self, now: Instant, out: &mut Out<Effect>) {
+    fn summary(&mut self, now: Instant, out: &mut Out<Effect>) {
         self.slow_down(now);
         // If the daemon did not run for too long, modules must notice before heartbeats say that
         // all is well.
         self.modules.values_mut().for_each(|module| module.rouse(now, out));
         let incarnation = self.incarnation;
         self.beats.clear();
-        self.beats.extend(self.modules.values().filter_map(Module::beat));
+        self.beats.extend(self.modules.values().filter_map(Module::summary));
         let peers = self.peers.iter_mut().filter(|_| !self.beats.is_empty());
         for (&id, peer) in peers {
             if let Some(due) = peer.due(now, self.beats.iter(), &self.pulses) {
@@ -366,7 +381,7 @@ impl Node {
                 // Our modules do not believe yet that this run of the peer serves, and may take
                 // over: promise it nothing.
                 let proven = peer.session.proven();
-                modules.iter_mut().for_each(|beat| beat.backing &= proven);
+                modules.iter_mut().for_each(|summary| summary.backing &= proven);
                 let heartbeat = Heartbeat { incarnation, number, heard, modules };
                 send(id, links, &Message::Heartbeat(heartbeat), out);
             }
@@ -376,8 +391,8 @@ impl Node {
         let mut sent: Option<(Instant, Instant)> = None;
         let met = self.farm_peers.iter_mut().filter(|(id, _)| self.farm_members.contains(id));
         for (&id, peer) in met {
-            let shared = |beat: &&FarmSummary| {
-                self.modules.get(&beat.module).is_some_and(|module| module.has_member(id))
+            let shared = |summary: &&FarmSummary| {
+                self.modules.get(&summary.module).is_some_and(|module| module.has_member(id))
             };
             if let Some(due) = peer.due(now, self.farms.iter().filter(shared), &self.farm_pulses) {
                 let DueHeartbeat { number, heard, links, beats: farms } = due;
@@ -430,13 +445,13 @@ impl Machine for Node {
             }
             NodeInput::Asked { request, command } => self.asked(now, request, command, out),
             NodeInput::Completed { op, outcome } => {
-                if let Some(module) = self.modules.get_mut(&OrderNumbers::module_of(op)) {
+                if let Some(module) = self.modules.get_mut(&CommandNumbers::module_of(op)) {
                     module.handle(now, module::ModuleInput::Completed(op, outcome), out);
                 }
             }
-            NodeInput::Volume { module: id, news } => {
+            NodeInput::Volume { module: id, event } => {
                 if let Some(module) = self.modules.get_mut(&id) {
-                    module.handle(now, module::ModuleInput::Volume(news), out);
+                    module.handle(now, module::ModuleInput::Volume(event), out);
                 }
             }
             NodeInput::Checked { module: id, checker, finding } => {
@@ -445,9 +460,9 @@ impl Machine for Node {
                     module.handle(now, module::ModuleInput::Watch(input), out);
                 }
             }
-            NodeInput::Filter { module: id, news } => {
+            NodeInput::Filter { module: id, event } => {
                 if let Some(module) = self.modules.get_mut(&id) {
-                    module.handle(now, module::ModuleInput::Filter(news), out);
+                    module.handle(now, module::ModuleInput::Filter(event), out);
                 }
             }
             NodeInput::OtherKey { from } => {

@@ -34,7 +34,7 @@ use crate::{
     machine::{Machine, Out, earliest},
     mutant::{self, Mutant},
     time::{Instant, lengthened_by_drift},
-    wire::message::{WitnessReply, WitnessRequest, WitnessVerdict},
+    wire::message::{WitnessAnswer, WitnessReply, WitnessRequest},
 };
 
 pub use self::vocabulary::{
@@ -111,7 +111,7 @@ impl Quorum {
     }
 
     /// When the right ends unless extended; `None`: no end, or not held.
-    pub fn right_until(&self) -> Option<Instant> {
+    pub fn lease_until(&self) -> Option<Instant> {
         (self.held() && self.config.kind == PolicyKind::Lease).then(|| self.lease.until())
     }
 
@@ -266,19 +266,19 @@ impl Quorum {
         }
         let Some(sent) = self.lease.answered(reply.nonce) else { return };
         match (reply.verdict, &mut self.stage) {
-            (WitnessVerdict::Granted { epoch, generation, in_sync }, QuorumStage::Acquiring(_)) => {
+            (WitnessAnswer::Granted { epoch, generation, in_sync }, QuorumStage::Acquiring(_)) => {
                 self.lease.granted(epoch, sent, generation, &in_sync);
                 self.acquired(now, out);
             }
-            (WitnessVerdict::Granted { epoch, generation, in_sync }, QuorumStage::Held) => {
+            (WitnessAnswer::Granted { epoch, generation, in_sync }, QuorumStage::Held) => {
                 self.lease.granted(epoch, sent, generation, &in_sync);
             }
-            (WitnessVerdict::Granted { epoch, .. }, QuorumStage::Idle) => {
+            (WitnessAnswer::Granted { epoch, .. }, QuorumStage::Idle) => {
                 // The lease came too late to be of use: give it back.
                 self.lease.granted(epoch, sent, None, &[]);
                 self.release(now, out);
             }
-            (WitnessVerdict::Committed { epoch }, QuorumStage::Held) => {
+            (WitnessAnswer::Committed { epoch }, QuorumStage::Held) => {
                 if let Some((generation, in_sync)) = self.lease.committed(reply.nonce, epoch)
                     && self.committing == Some(generation)
                     && in_sync == BTreeSet::from([self.config.node])
@@ -286,23 +286,23 @@ impl Quorum {
                     self.committed(out);
                 }
             }
-            (WitnessVerdict::RefusedEpoch { .. }, QuorumStage::Held) => {
+            (WitnessAnswer::RefusedEpoch { .. }, QuorumStage::Held) => {
                 self.lease.epoch_refused(reply.nonce);
             }
             (
-                WitnessVerdict::RefusedHeld { holder, remaining_ms },
+                WitnessAnswer::RefusedHeld { holder, remaining_ms },
                 QuorumStage::Acquiring(attempt),
             ) => {
                 attempt.refusal = QuorumRefusal::Held(holder);
                 self.lease.retry_after(now, Duration::from_millis(remaining_ms.into()));
             }
-            (WitnessVerdict::RefusedNotInSync { .. }, QuorumStage::Acquiring(attempt)) => {
+            (WitnessAnswer::RefusedNotInSync { .. }, QuorumStage::Acquiring(attempt)) => {
                 attempt.refusal = QuorumRefusal::NotInSync;
                 if !self.peer_alive {
                     self.refuse(now, QuorumRefusal::NotInSync, out);
                 }
             }
-            (WitnessVerdict::RefusedStarting { remaining_ms }, _) => {
+            (WitnessAnswer::RefusedStarting { remaining_ms }, _) => {
                 self.lease.retry_after(now, Duration::from_millis(remaining_ms.into()));
             }
             _ => {}
@@ -351,7 +351,9 @@ impl Machine for Quorum {
                 });
                 self.start_consent(now, generation, true, forced, out);
             }
-            QuorumInput::CommitSolo(generation) => self.commit_solo(now, generation, out),
+            QuorumInput::CommitStandalone(generation) => {
+                self.commit_standalone(now, generation, out)
+            }
             QuorumInput::RecordBoth(generation) => {
                 let both = BTreeSet::from([self.config.node, self.config.peer]);
                 self.lease.record(generation, both);

@@ -17,3 +17,15 @@ pub mod source;
 pub mod stream;
 pub mod target;
 pub mod window;
+
+/// A failure of a node's store. It holds only the text, because the machines do nothing with it but
+/// write it to the journal and the log, and send it to the peer.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
+#[error("{0}")]
+pub struct StoreFailure(pub String);
+
+impl StoreFailure {
+    pub fn of(error: impl std::error::Error) -> Self {
+        Self(error.to_string())
+    }
+}

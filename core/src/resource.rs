@@ -61,16 +61,25 @@ impl fmt::Display for ResourceState {
     }
 }
 
-impl FromStr for ResourceState {
-    type Err = String;
+/// Why a text is not the name or the state of a resource.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ResourceError {
+    #[error("\"{0}\" is not a state: write init, up, down or unknown")]
+    State(String),
+    #[error("\"{0}\" is not the name of a resource: write class.id")]
+    Name(String),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for ResourceState {
+    type Err = ResourceError;
+
+    fn from_str(text: &str) -> Result<Self, ResourceError> {
         match text {
             "init" => Ok(Self::Init),
             "up" => Ok(Self::Up),
             "down" => Ok(Self::Down),
             "unknown" => Ok(Self::Unknown),
-            _ => Err(format!("\"{text}\" is no state: write init, up, down or unknown")),
+            _ => Err(ResourceError::State(text.to_owned())),
         }
     }
 }
@@ -111,9 +120,9 @@ impl ResourceName {
 }
 
 impl FromStr for ResourceName {
-    type Err = String;
+    type Err = ResourceError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ResourceError> {
         let text = text.strip_prefix("local.").unwrap_or(text);
         let plain = |c: char| c.is_alphanumeric() || "_-.:".contains(c);
         match text.find('.') {
@@ -125,15 +134,15 @@ impl FromStr for ResourceName {
             {
                 Ok(Self { text: text.to_owned(), dot })
             }
-            _ => Err(format!("\"{text}\" is no name of a resource: write class.id")),
+            _ => Err(ResourceError::Name(text.to_owned())),
         }
     }
 }
 
 impl TryFrom<String> for ResourceName {
-    type Error = String;
+    type Error = ResourceError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ResourceError> {
         text.parse()
     }
 }
@@ -260,7 +269,8 @@ impl Resources {
         now: Instant,
         place: usize,
         state: ResourceState,
-        (by, detail): (&str, &str),
+        by: &str,
+        detail: &str,
     ) -> bool {
         let cell = &mut self.cells[place];
         detail.clone_into(&mut cell.detail);
@@ -286,7 +296,7 @@ impl Resources {
     /// Returns whether the state changed.
     pub fn set_active(&mut self, now: Instant, place: usize, active: bool, by: &str) -> bool {
         self.cells[place].active = active;
-        !active && self.set(now, place, ResourceState::Init, (by, ""))
+        !active && self.set(now, place, ResourceState::Init, by, "")
     }
 
     /// Sets the other node's state of a resource. Returns whether it changed.
@@ -332,8 +342,8 @@ mod tests {
         for second in 0..40u64 {
             let state = [ResourceState::Up, ResourceState::Down][second as usize % 2];
             let at = Instant::from_millis(second * 1_000);
-            assert!(resources.set(at, place, state, ("tcpcheck", "")));
-            assert!(!resources.set(at, place, state, ("tcpcheck", "again")));
+            assert!(resources.set(at, place, state, "tcpcheck", ""));
+            assert!(!resources.set(at, place, state, "tcpcheck", "again"));
         }
         let status = resources.status();
         assert_eq!(status[0].history.len(), HISTORY_MAX);

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::resource::{ResourceName, ResourceSide, ResourceState};
 
-pub use bind::{BoundRules, Evaluation, RuleVerdict, UndecidedRule, evaluate};
+pub use bind::{BoundRules, Evaluation, RuleOutcome, UndecidedRule, evaluate};
 pub use parser::{PlacedRule, parse, parse_with_places};
 
 /// Most rules of one configuration.

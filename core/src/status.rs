@@ -1,7 +1,9 @@
 //! The status of a node and its modules, which the command line, the console, the metrics and the
 //! checkers of the simulator all read.
 
+mod code;
 mod impediment;
+pub mod older_daemons;
 mod reason;
 mod refusal;
 mod safeguards;
@@ -18,9 +20,10 @@ use crate::{
     time::Instant,
 };
 
+pub use code::{Refusal, RefusalCode};
 pub use impediment::{Impediment, StorageTarget};
-pub use reason::StateReason;
-pub use refusal::{OrderRefusal, OrderStatus};
+pub use reason::{ReasonCode, StateReason};
+pub use refusal::{CommandRefusal, CommandStatus};
 pub use safeguards::{Arbiter, MirrorSafeguards};
 
 /// Role of a module on one node, with the names that SafeKit gives them.
@@ -128,7 +131,8 @@ pub enum WaitReason {
     /// The peer runs the application and this node waits to be let in as its secondary.
     PeerNotReady,
     /// The peer died while this copy was half copied.
-    HalfCopied,
+    #[serde(rename = "HalfCopied")]
+    InconsistentCopy,
     /// The primary is gone and `failover="off"` forbids to take over.
     FailoverOff,
     /// No heartbeat, and no witness answers (`splitbrain_failure`).
@@ -178,7 +182,7 @@ impl fmt::Display for WaitReason {
                 "first start: run `prim` on the node whose data are right, then start the other",
             ),
             Self::PeerNotReady => f.write_str("waiting for the other node to become primary"),
-            Self::HalfCopied => f.write_str(
+            Self::InconsistentCopy => f.write_str(
                 "the primary was lost during resynchronisation: start the other node, \
                  or accept mixed data with `prim --force`",
             ),
@@ -247,7 +251,7 @@ impl ResyncProgress {
 
 /// A quarantine folder: files of this node that a resync did not overwrite or delete, but kept.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct KeptAside {
+pub struct QuarantinedFiles {
     /// The directory.
     pub place: String,
     /// Files and other entries in it, without directories.
@@ -265,6 +269,9 @@ pub struct ModuleStatus {
     pub wait: Option<WaitReason>,
     /// Why the last transition happened, in words.
     pub reason: StateReason,
+    /// The stable code of that reason. A daemon of 0.2.0 or earlier does not send it.
+    #[serde(default)]
+    pub reason_code: Option<ReasonCode>,
     /// When the last transition happened.
     pub since: Instant,
     /// Whether this copy holds every acknowledged write, as far as this node can know.
@@ -278,11 +285,13 @@ pub struct ModuleStatus {
     /// Right to run, under policy `lease`.
     pub epoch: Option<Epoch>,
     /// When the right to run ends unless it is renewed; `None` if it has no end.
-    pub right_until: Option<Instant>,
+    #[serde(rename = "right_until")]
+    pub lease_until: Option<Instant>,
     /// Resynchronisation in progress.
     pub resync: Option<ResyncProgress>,
     /// Quarantine folders that nobody has acknowledged yet.
-    pub kept_aside: Vec<KeptAside>,
+    #[serde(rename = "kept_aside")]
+    pub quarantined_folders: Vec<QuarantinedFiles>,
     /// What does not work although the module goes on, and what to do: a start script that failed,
     /// or replication.
     #[serde(default)]
@@ -300,13 +309,21 @@ pub struct ModuleStatus {
     /// Every order, and whether it would be carried out now; empty if the node's release does not
     /// tell.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub orders: Vec<OrderStatus>,
+    #[serde(rename = "orders")]
+    pub commands: Vec<CommandStatus>,
     /// The start script that failed, while the module goes on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_script: Option<String>,
     /// `None` for a farm, and if the node's release does not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safeguards: Option<MirrorSafeguards>,
+}
+
+impl ModuleStatus {
+    /// The code of the reason, also for the status of an older daemon.
+    pub fn reason_code(&self) -> ReasonCode {
+        self.reason_code.unwrap_or_else(|| older_daemons::reason_code(&self.reason.to_string()))
+    }
 }
 
 /// How a farm shares its load, as this node sees it.
@@ -423,7 +440,7 @@ impl NodeStatus {
     /// added to the status must stay out of its encoding, or stored journals would replay no more.
     pub(crate) fn for_journal(mut self) -> Self {
         for module in &mut self.modules {
-            (module.orders, module.failed_script, module.safeguards) = (Vec::new(), None, None);
+            (module.commands, module.failed_script, module.safeguards) = (Vec::new(), None, None);
         }
         self
     }

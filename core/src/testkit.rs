@@ -43,11 +43,11 @@ where
     M::Action: Debug + PartialEq,
 {
     let mut now = Instant::ZERO;
-    let mut orders = Vec::new();
+    let mut commands = Vec::new();
     let mut out = Out::new();
     for (pause, input) in steps {
         let until = now + *pause;
-        fire_deadlines(machine, &mut now, until, &mut orders);
+        fire_deadlines(machine, &mut now, until, &mut commands);
         now = until;
         if spurious && machine.deadline().is_none_or(|at| at > now) {
             machine.handle_timeout(now, &mut out);
@@ -60,9 +60,9 @@ where
         if let Some(input) = input {
             machine.handle(now, input.clone(), &mut out);
         }
-        orders.extend(out.drain().map(|action| (now, action)));
+        commands.extend(out.drain().map(|action| (now, action)));
     }
-    orders
+    commands
 }
 
 /// Lets time pass up to `until`, waking the machine at each of its deadlines.
@@ -71,14 +71,14 @@ fn fire_deadlines<M: Machine>(
     machine: &mut M,
     now: &mut Instant,
     until: Instant,
-    orders: &mut Vec<(Instant, M::Action)>,
+    commands: &mut Vec<(Instant, M::Action)>,
 ) {
     let mut out = Out::new();
     let mut fired = 0;
     while let Some(at) = machine.deadline().filter(|at| *at <= until) {
         *now = at.max(*now);
         machine.handle_timeout(*now, &mut out);
-        orders.extend(out.drain().map(|action| (*now, action)));
+        commands.extend(out.drain().map(|action| (*now, action)));
         let next = machine.deadline();
         assert!(
             next.is_none_or(|next| next > *now),

@@ -9,7 +9,7 @@ use havre_core::{
         module::{self, QuorumPolicy},
     },
     effect::*,
-    filter::FilterNews,
+    filter::FilterEvent,
     generation::{CopyState, Editions, Generation, Lineage, Origin},
     ids::*,
     members::{BucketSet, MemberSet, MemberSlot},
@@ -70,7 +70,7 @@ fn generation() -> impl Strategy<Value = Generation> {
         number,
         creator: NodeId(creator),
         nonce,
-        origin: if nonce == 0 { Origin::Solo } else { Origin::Failover },
+        origin: if nonce == 0 { Origin::Standalone } else { Origin::Failover },
     })
 }
 
@@ -86,25 +86,25 @@ fn lineage() -> impl Strategy<Value = Lineage> {
     )
 }
 
-fn verdict() -> impl Strategy<Value = ClaimVerdict> {
+fn verdict() -> impl Strategy<Value = ClaimDecision> {
     prop_oneof![
-        4 => Just(ClaimVerdict::Granted),
-        1 => Just(ClaimVerdict::RefusedServing),
-        1 => Just(ClaimVerdict::RefusedLineage),
-        1 => Just(ClaimVerdict::RefusedConfiguration)
+        4 => Just(ClaimDecision::Granted),
+        1 => Just(ClaimDecision::RefusedServing),
+        1 => Just(ClaimDecision::RefusedLineage),
+        1 => Just(ClaimDecision::RefusedConfiguration)
     ]
 }
 
 fn witness_reply() -> impl Strategy<Value = WitnessReply> {
     let verdict = prop_oneof![
         4 => (0u64..4, proptest::option::of(generation())).prop_map(|(epoch, generation)| {
-            WitnessVerdict::Granted { epoch: Epoch(epoch), generation, in_sync: vec![NodeId(0)] }
+            WitnessAnswer::Granted { epoch: Epoch(epoch), generation, in_sync: vec![NodeId(0)] }
         }),
-        2 => (0u64..4).prop_map(|epoch| WitnessVerdict::Committed { epoch: Epoch(epoch) }),
-        1 => Just(WitnessVerdict::RefusedHeld { holder: NodeId(1), remaining_ms: 40 }),
-        1 => Just(WitnessVerdict::RefusedNotInSync { in_sync: vec![] }),
-        1 => Just(WitnessVerdict::RefusedEpoch { epoch: Epoch(9) }),
-        1 => Just(WitnessVerdict::RefusedStarting { remaining_ms: 70 }),
+        2 => (0u64..4).prop_map(|epoch| WitnessAnswer::Committed { epoch: Epoch(epoch) }),
+        1 => Just(WitnessAnswer::RefusedHeld { holder: NodeId(1), remaining_ms: 40 }),
+        1 => Just(WitnessAnswer::RefusedNotInSync { in_sync: vec![] }),
+        1 => Just(WitnessAnswer::RefusedEpoch { epoch: Epoch(9) }),
+        1 => Just(WitnessAnswer::RefusedStarting { remaining_ms: 70 }),
     ];
     (0u64..40, verdict).prop_map(|(nonce, verdict)| WitnessReply { nonce, verdict })
 }
@@ -114,7 +114,7 @@ fn quorum_input() -> impl Strategy<Value = quorum::QuorumInput> {
     prop_oneof![
         (generation(), any::<bool>())
             .prop_map(|(generation, forced)| QuorumInput::Acquire { generation, forced }),
-        generation().prop_map(QuorumInput::CommitSolo),
+        generation().prop_map(QuorumInput::CommitStandalone),
         generation().prop_map(QuorumInput::RecordBoth),
         Just(QuorumInput::Release),
         Just(QuorumInput::Unbound),
@@ -151,7 +151,7 @@ fn witness_input() -> impl Strategy<Value = witness::WitnessInput<u8>> {
     ]
 }
 
-fn beat() -> impl Strategy<Value = MirrorSummary> {
+fn summary() -> impl Strategy<Value = MirrorSummary> {
     let states = prop_oneof![
         Just((State::Stop, Phase::NotReady)),
         Just((State::Wait, Phase::NotReady)),
@@ -183,20 +183,20 @@ fn beat() -> impl Strategy<Value = MirrorSummary> {
     })
 }
 
-fn order() -> impl Strategy<Value = ModuleOrder> {
+fn command() -> impl Strategy<Value = ModuleCommand> {
     prop_oneof![
-        Just(ModuleOrder::Start),
+        Just(ModuleCommand::Start),
         (any::<bool>(), any::<bool>())
-            .prop_map(|(full_resync, force)| ModuleOrder::Prim { full_resync, force }),
-        any::<bool>().prop_map(|full_resync| ModuleOrder::Second { full_resync }),
-        Just(ModuleOrder::Stop),
-        Just(ModuleOrder::Shutdown),
-        Just(ModuleOrder::ForceStop),
-        Just(ModuleOrder::Restart),
-        Just(ModuleOrder::StopStart),
-        Just(ModuleOrder::Swap),
-        Just(ModuleOrder::Drain { stop: true }),
-        Just(ModuleOrder::Undrain),
+            .prop_map(|(full_resync, force)| ModuleCommand::Prim { full_resync, force }),
+        any::<bool>().prop_map(|full_resync| ModuleCommand::Second { full_resync }),
+        Just(ModuleCommand::Stop),
+        Just(ModuleCommand::Shutdown),
+        Just(ModuleCommand::ForceStop),
+        Just(ModuleCommand::Restart),
+        Just(ModuleCommand::StopStart),
+        Just(ModuleCommand::Swap),
+        Just(ModuleCommand::Drain { stop: true }),
+        Just(ModuleCommand::Undrain),
     ]
 }
 
@@ -232,11 +232,11 @@ fn outcome() -> impl Strategy<Value = Outcome> {
     ]
 }
 
-fn news() -> impl Strategy<Value = VolumeNews> {
+fn event() -> impl Strategy<Value = VolumeEvent> {
     prop_oneof![
-        generation().prop_map(|generation| VolumeNews::CaughtUp { generation, bytes_copied: 9 }),
-        Just(VolumeNews::PeerLost { reason: "cut".into() }),
-        Just(VolumeNews::Failed { error: "input/output error".into() }),
+        generation().prop_map(|generation| VolumeEvent::CaughtUp { generation, bytes_copied: 9 }),
+        Just(VolumeEvent::PeerLost { reason: "cut".into() }),
+        Just(VolumeEvent::Failed { error: "input/output error".into() }),
     ]
 }
 
@@ -244,24 +244,24 @@ fn node_input() -> impl Strategy<Value = NodeInput> {
     let received =
         |message: Message, from: NodeId| NodeInput::Received { from, link: LinkId(0), message };
     prop_oneof![
-        4 => (1u64..200, beat(), proptest::option::of(1u64..50)).prop_map(move |(number, beat, n)| {
+        4 => (1u64..200, summary(), proptest::option::of(1u64..50)).prop_map(move |(number, summary, n)| {
             let heartbeat = Heartbeat {
                 incarnation: Incarnation(77),
                 number,
                 heard: n.map(|n| (Incarnation(5), n)),
-                modules: vec![beat],
+                modules: vec![summary],
             };
             received(Message::Heartbeat(heartbeat), NodeId(1))
         }),
-        2 => order().prop_map(|order| NodeInput::Asked {
+        2 => command().prop_map(|module_command| NodeInput::Asked {
             request: RequestId(1),
-            command: Command::Module { module: M, order },
+            command: Command::Module { module: M, command: module_command },
         }),
         6 => (1u64..60, outcome()).prop_map(|(n, outcome)| NodeInput::Completed {
             op: OpId(1 << 48 | n),
             outcome,
         }),
-        1 => news().prop_map(|news| NodeInput::Volume { module: M, news }),
+        1 => event().prop_map(|event| NodeInput::Volume { module: M, event }),
         2 => change(),
         1 => (generation(), any::<[bool; 2]>(), 0u64..9).prop_map(move |(generation, b, nonce)| {
             let claim = Claim {
@@ -284,8 +284,8 @@ fn node_input() -> impl Strategy<Value = NodeInput> {
 
 fn farm_input() -> impl Strategy<Value = NodeInput> {
     let sets = || (0u64..8).prop_map(MemberSet);
-    let beat = (any::<[bool; 5]>(), proptest::option::of(0u8..3), [sets(), sets(), sets()]);
-    let beat = beat.prop_map(|(b, leader, [hears, sharing, claims])| FarmSummary {
+    let summary = (any::<[bool; 5]>(), proptest::option::of(0u8..3), [sets(), sets(), sets()]);
+    let summary = summary.prop_map(|(b, leader, [hears, sharing, claims])| FarmSummary {
         module: M,
         signature: if b[0] && b[1] { 8 } else { 7 },
         state: if b[2] { State::Up } else { State::Stop },
@@ -299,33 +299,33 @@ fn farm_input() -> impl Strategy<Value = NodeInput> {
         claims: vec![claims],
         held: if b[0] { vec![[3, 200].into_iter().collect()] } else { vec![] },
     });
-    let news = prop_oneof![
+    let event = prop_oneof![
         (0u64..20, 0u32..2, any::<bool>()).prop_map(|(table, established, some)| {
             let foreign = if some { [3].into_iter().collect() } else { BucketSet::EMPTY };
-            FilterNews::Connections { table, established, foreign: vec![foreign] }
+            FilterEvent::Connections { table, established, foreign: vec![foreign] }
         }),
-        Just(FilterNews::Failed { error: "detached".into() }),
+        Just(FilterEvent::Failed { error: "detached".into() }),
     ];
     prop_oneof![
-        6 => (1u16..3, 1u64..200, beat).prop_map(|(from, number, beat)| NodeInput::Received {
+        6 => (1u16..3, 1u64..200, summary).prop_map(|(from, number, summary)| NodeInput::Received {
             from: NodeId(from),
             link: LinkId(0),
             message: Message::Farms(FarmHeartbeat {
                 incarnation: Incarnation(77),
                 number,
                 heard: None,
-                farms: vec![beat],
+                farms: vec![summary],
             }),
         }),
-        3 => order().prop_map(|order| NodeInput::Asked {
+        3 => command().prop_map(|module_command| NodeInput::Asked {
             request: RequestId(1),
-            command: Command::Module { module: M, order },
+            command: Command::Module { module: M, command: module_command },
         }),
         8 => (1u64..60, outcome()).prop_map(|(n, outcome)| NodeInput::Completed {
             op: OpId(1 << 48 | n),
             outcome,
         }),
-        1 => news.prop_map(|news| NodeInput::Filter { module: M, news }),
+        1 => event.prop_map(|event| NodeInput::Filter { module: M, event }),
         1 => (1u16..3).prop_map(|from| NodeInput::OtherKey { from: NodeId(from) }),
     ]
 }

@@ -17,7 +17,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
     demo::{PORT, spec, workload::Workload},
     machines::{
@@ -25,7 +25,7 @@ use havre_lab::{
         pair::{LaboratoryPair, WITNESS},
     },
 };
-use havre_linux::storage::holder::socket_in;
+use havre_linux::storage::descriptor_store::socket_in;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// How long idle processor time is measured, and how long failovers are watched for while all
@@ -123,7 +123,7 @@ impl Bench {
             let primary = self.whole()?;
             let workload = self.workload()?;
             let begun = Instant::now();
-            self.pair.order(primary, ModuleOrder::Swap)?;
+            self.pair.command(primary, ModuleCommand::Swap)?;
             self.pair.wait_for(1 - primary, State::Prim, LIMIT)?;
             if !workload.wait_for(100, LIMIT) {
                 bail!("the application does not answer after the swap");

@@ -137,7 +137,7 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
         LaboratoryCommand::Run(arguments) => Ok(ExitCode::from(arguments.run()?)),
         LaboratoryCommand::Try(arguments) => super::trying::run(&arguments),
         LaboratoryCommand::Power { rounds, seed, only, verbose, keep } => {
-            cut_power(rounds, (seed, &only), verbose, keep)
+            cut_power(rounds, seed, &only, verbose, keep)
         }
         LaboratoryCommand::Update { from, verbose, keep } => {
             let from = real(&from)?;
@@ -157,7 +157,7 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
             let program = may_try()?;
             let (from, archive) = (real(&from)?, std::path::absolute(archive)?);
             let directory = LaboratoryDirectory::create("lab", false)?;
-            versions::store(directory.path(), &program, (&from, &archive), &mut |_| {})?;
+            versions::store(directory.path(), &program, &from, &archive, &mut |_| {})?;
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -194,7 +194,8 @@ fn needs_root() -> Result<()> {
 
 fn cut_power(
     rounds: u64,
-    (seed, only): (u64, &[String]),
+    seed: u64,
+    only: &[String],
     verbose: bool,
     keep: bool,
 ) -> Result<ExitCode> {
@@ -258,11 +259,11 @@ fn on_trial(
 
 /// A violation is worse than a failure of the laboratory, which is worse than no conclusion.
 pub(super) fn worse(one: u8, other: u8) -> u8 {
-    let order = |code| match code {
+    let command = |code| match code {
         VIOLATED => 3,
         INTERNAL => 2,
         INCONCLUSIVE => 1,
         _ => 0,
     };
-    if order(other) > order(one) { other } else { one }
+    if command(other) > command(one) { other } else { one }
 }

@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use application::Application;
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use report::{FailoverReport, FailoverRound};
 use workload::{AcknowledgedRecords, Workload};
 
@@ -105,7 +105,7 @@ fn start_again(pair: &LaboratoryPair) -> Result<()> {
         }
         for node in [0, 1] {
             // Refused where it is started.
-            let _ = pair.order(node, ModuleOrder::Start);
+            let _ = pair.command(node, ModuleCommand::Start);
         }
     }
     Ok(())

@@ -33,9 +33,9 @@ use farm::FarmObserver;
 use havre_sim::{
     expect::{Occurrence, Property},
     fact::Fact,
-    fuzz::{self, ScenarioVerdict},
+    fuzz::{self, ScenarioResult},
     net::HostId,
-    oracle::Oracle,
+    oracle::{Oracle, Violation},
     plan::{PlanAction, RunPlan, Trigger, When},
     run::RunReport,
     scenario::step_text,
@@ -58,7 +58,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct ScenarioOutcome {
     /// The verdict; never `Passed` if something was not possible.
-    pub verdict: ScenarioVerdict,
+    pub verdict: ScenarioResult,
     /// What the file demands and real machines cannot do.
     pub skipped: Vec<String>,
     /// Properties of the file that only the simulator can judge.
@@ -84,7 +84,7 @@ pub fn run(
 ) -> Result<ScenarioOutcome> {
     if let Some(why) = farm::too_large(&plan.setup) {
         return Ok(ScenarioOutcome {
-            verdict: ScenarioVerdict::Inconclusive(why.clone()),
+            verdict: ScenarioResult::Inconclusive(why.clone()),
             skipped: vec![why],
             not_judged: Vec::new(),
             acknowledged: 0,
@@ -92,7 +92,7 @@ pub fn run(
         });
     }
     let stage = ScenarioCluster::build(&plan.setup, directory, program, scale)?;
-    let mut run = ScenarioRun::new(plan, (stage, program), scale, tell)?;
+    let mut run = ScenarioRun::new(plan, stage, program, scale, tell)?;
     run.begin().context("the cluster does not come up")?;
     while !run.ended {
         run.turn()?;
@@ -137,7 +137,8 @@ struct ScenarioRun<'a> {
 impl<'a> ScenarioRun<'a> {
     fn new(
         plan: &'a RunPlan,
-        (stage, program): (ScenarioCluster, &Path),
+        stage: ScenarioCluster,
+        program: &Path,
         scale: f64,
         tell: &'a mut dyn FnMut(SimTime, &str),
     ) -> Result<Self> {
@@ -229,7 +230,7 @@ impl<'a> ScenarioRun<'a> {
         let now = self.now();
         if now >= self.plan.ends {
             let text = "the plan did not come to its end in time".to_owned();
-            self.oracle.report(now, Property::WaitsEnd, text);
+            self.oracle.report(Violation::new(now, Property::WaitsEnd, text));
             self.ended = true;
         }
         let (due, later) =
@@ -259,7 +260,7 @@ impl<'a> ScenarioRun<'a> {
         }
         if let Some((host, how)) = self.stage.ended_by_itself() {
             let text = format!("the daemon of {host} ended by itself: {how}");
-            self.oracle.report(self.now(), Property::NoPanic, text);
+            self.oracle.report(Violation::new(self.now(), Property::NoPanic, text));
         }
         Ok(())
     }
@@ -376,11 +377,11 @@ impl<'a> ScenarioRun<'a> {
         let mut verdict = fuzz::judge(self.plan, [report]);
         // An expectation that fails after a fault which could not be made proves nothing.
         let unconvincing = match &verdict {
-            ScenarioVerdict::Passed | ScenarioVerdict::Inconclusive(_) => true,
-            ScenarioVerdict::Violated { violation, .. } => violation.property == Property::Expected,
+            ScenarioResult::Passed | ScenarioResult::Inconclusive(_) => true,
+            ScenarioResult::Violated { violation, .. } => violation.property == Property::Expected,
         };
         if let (true, Some(first)) = (unconvincing, skipped.first()) {
-            verdict = ScenarioVerdict::Inconclusive(first.clone());
+            verdict = ScenarioResult::Inconclusive(first.clone());
         }
         Ok(ScenarioOutcome {
             verdict,

@@ -111,7 +111,8 @@ pub(super) enum NameChanges {
 /// `directory`. The nodes see their data below `disk`, which must exist or lie below `directory`.
 pub(super) fn prepare(
     ground: PairSetup,
-    (directory, disk): (&Path, &Path),
+    directory: &Path,
+    disk: &Path,
     program: &Path,
     names: NameChanges,
 ) -> Result<LaboratoryPair> {

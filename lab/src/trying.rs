@@ -137,7 +137,7 @@ fn cases(arguments: &TryArguments) -> Result<Vec<FittedModule>> {
         }
     }
     if let Some(name) = arguments.case.iter().find(|name| !names.contains(name)) {
-        bail!("no case {name}: {}", suggest::remedy(name, names.iter().map(String::as_str)));
+        bail!("no case {name}: {}", suggest::remedy(name, names.iter().map(String::as_str)).text);
     }
     ensure!(arguments.root.is_dir(), "--root {}: no such folder", arguments.root.display());
     if let Some(folder) = &arguments.logs {

@@ -6,7 +6,7 @@ mod stored;
 use std::{path::Path, time::Duration};
 
 use anyhow::Result;
-use havre_core::{config::module::BarrierAcknowledgement, effect::ModuleOrder, status::State};
+use havre_core::{config::module::BarrierAcknowledgement, effect::ModuleCommand, status::State};
 pub use stored::{open, store};
 
 use super::trial::{self, LIMIT, Trial, TrialError, TrialOutcome};
@@ -40,7 +40,7 @@ pub fn update(
 
 /// Builds a pair that another release has installed and will run.
 fn built_by(other: &Path, places: (&Path, &Path), program: &Path) -> Result<LaboratoryPair> {
-    let mut pair = trial::prepare(GROUND, places, program, trial::NameChanges::Plain)?;
+    let mut pair = trial::prepare(GROUND, places.0, places.1, program, trial::NameChanges::Plain)?;
     let witness = pair.cluster.witness();
     for member in [0, 1].into_iter().chain(witness) {
         pair.cluster.set_program(member, other);
@@ -69,7 +69,7 @@ fn play(trial: &mut Trial<'_>, program: &Path) -> Result<Duration, TrialError> {
     }
     for primary in [0, 1] {
         trial.say("is told to swap", primary);
-        trial.pair.order(primary, ModuleOrder::Swap).map_err(TrialError::Stuck)?;
+        trial.pair.command(primary, ModuleCommand::Swap).map_err(TrialError::Stuck)?;
         trial.pair.wait_for(1 - primary, State::Prim, LIMIT).map_err(TrialError::Stuck)?;
         settle(trial)?;
     }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_runtime::node::daemon::CONSOLE_PORT_DEFAULT;
 use serde_json::json;
 
@@ -43,7 +43,7 @@ fn assert_answer(answer: &str, status: u16, words: &str) {
 }
 
 /// The headers with which this page of the first node gives an order.
-fn order_headers(site: &ConsoleSite, page: &Tab) -> [String; 4] {
+fn command_headers(site: &ConsoleSite, page: &Tab) -> [String; 4] {
     let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
     let cookie = &page.call("Network.getCookies", json!({}))["cookies"][0];
     assert_eq!((&cookie["httpOnly"], &cookie["sameSite"]), (&json!(true), &json!("Strict")));
@@ -127,13 +127,13 @@ fn programs_need_password_and_role(site: &ConsoleSite, monitor: &str) {
 }
 
 fn only_a_genuine_order_counts_and_only_once(site: &ConsoleSite, page: &Tab) {
-    let [cookie, origin, token, once] = &order_headers(site, page);
-    let order = |with: &[&str]| curl(site, &site.url(0, SWAP), &[&["-XPOST"], with].concat());
+    let [cookie, origin, token, once] = &command_headers(site, page);
+    let command = |with: &[&str]| curl(site, &site.url(0, SWAP), &[&["-XPOST"], with].concat());
     // The protected application, on another port of the same host, is sent the cookie too.
     let (neighbour, _) = origin.rsplit_once(':').expect("a port");
-    assert_answer(&order(&[cookie, neighbour, token, once]), 403, "another site");
-    assert_answer(&order(&[cookie, token, once]), 403, "another site");
-    assert_answer(&order(&[cookie, origin, "-Hhavre-token: 1.2", once]), 403, "out of date");
+    assert_answer(&command(&[cookie, neighbour, token, once]), 403, "another site");
+    assert_answer(&command(&[cookie, token, once]), 403, "another site");
+    assert_answer(&command(&[cookie, origin, "-Hhavre-token: 1.2", once]), 403, "out of date");
     let without_session = curl(site, &site.url(0, MOVE), &["-XPOST", origin, token, once]);
     assert_answer(&without_session, 401, "no longer signed in");
     let foreign = page.beside("about:blank");
@@ -143,9 +143,9 @@ fn only_a_genuine_order_counts_and_only_once(site: &ConsoleSite, page: &Tab) {
     ));
     foreign.wait_for_text("the order came from another site");
     assert_eq!(site.pair.primary(), Some(0));
-    assert_answer(&order(&[cookie, origin, token, once]), 200, "");
+    assert_answer(&command(&[cookie, origin, token, once]), 200, "");
     assert!(comes_true(|| site.pair.primary() == Some(1)));
-    assert_answer(&order(&[cookie, origin, token, once]), 409, "arrived twice");
+    assert_answer(&command(&[cookie, origin, token, once]), 409, "arrived twice");
 }
 
 /// Promises 7, 18, 19.
@@ -158,7 +158,7 @@ fn a_session_outlasts_its_daemon_and_its_server_but_locks_and_runs_out() {
     page.fill("[name=name]", "paul");
     havre(&site, 0, "console sessions --lock-after 8");
     page.wait_for("#locked");
-    site.pair.order(1, ModuleOrder::Stop).expect("is accepted");
+    site.pair.command(1, ModuleCommand::Stop).expect("is accepted");
     site.pair.wait_for(1, State::Stop, LIMIT).expect("stops");
     page.wait_for_verdict("unprotected");
 
@@ -256,7 +256,7 @@ fn a_browser_that_trusts_the_authority_gets_in_at_a_crowded_port() {
     assert_eq!(flood.try_wait().expect("is known"), None, "the flood has lasted");
     flood.kill().expect("ends");
     flood.wait().expect("has ended");
-    let [cookie, ..] = order_headers(&site, &visitor);
+    let [cookie, ..] = command_headers(&site, &visitor);
     let at_once = [&cookie, "--parallel", "--parallel-immediate", "-m6", "-wend %{exitcode}\n"];
     let streams = curl(&site, &site.url(0, "/live?[1-50]"), &at_once);
     assert_eq!(["200 OK", "end 28"].map(|text| streams.matches(text).count()), [50, 50]);

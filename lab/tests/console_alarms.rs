@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::machines::pair::PairSetup;
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ fn a_death_is_told_once_in_every_way_and_the_history_shows_it() {
     };
 
     page.go(&site.url(0, "/history"));
-    site.pair.order(0, ModuleOrder::Swap).expect("swaps");
+    site.pair.command(0, ModuleCommand::Swap).expect("swaps");
     site.pair.wait_for(1, State::Prim, LIMIT).expect("moved");
     page.wait_for_text("Move, ordered by root; node2 took over");
     page.wait_for_text("No acknowledged change was lost.");
@@ -65,7 +65,7 @@ fn a_death_is_told_once_in_every_way_and_the_history_shows_it() {
     // Both nodes see the repair, and the first that calls one of the mail servers is turned away.
     receivers.bans.store(true, Ordering::Relaxed);
     site.pair.cluster.revive(1).expect("returns");
-    site.pair.bring_to(1, State::Second, ModuleOrder::Start).expect("follows");
+    site.pair.bring_to(1, State::Second, ModuleCommand::Start).expect("follows");
     page.wait_for_text("node2 failed; node1 took over");
     page.wait_for_text("Every server is in service.");
     assert!(!page.text().contains("node2 starts the application"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
     demo,
     machines::{
@@ -52,7 +52,7 @@ fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each() {
         "node1 failed. The application kept running.",
         "Stop on node1, node2, ordered by root. The logs show no start",
     ];
-    pair.order(0, ModuleOrder::Restart).expect("restarts");
+    pair.command(0, ModuleCommand::Restart).expect("restarts");
     tells(&pair.cluster, "demo", &expected[..2]);
     pair.cluster.lab().isolate(0, 0).expect("cuts");
     pair.wait_for(1, State::Alone, LIMIT).expect("takes over");

@@ -6,7 +6,7 @@ use std::{
     net::TcpListener,
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::machines::{
     farm::{FarmSpec, LaboratoryFarm, WebServer},
     pair::{PairSetup, PairSpec, WITNESS},
@@ -97,7 +97,7 @@ fn actions_ask_first_say_why_not_and_are_on_record() {
     page.wait_for("text=Move to node1");
     page.go(&site.url(0, "/modules/demo/actions/stop?node=node1"));
     page.wait_for_text("Users notice nothing");
-    site.pair.order(1, ModuleOrder::Swap).expect("accepted");
+    site.pair.command(1, ModuleCommand::Swap).expect("accepted");
     site.pair.wait_for(0, State::Prim, LIMIT).expect("it is back");
     page.click("button.danger");
     page.wait_for_text("The situation has changed");
@@ -145,14 +145,14 @@ fn a_maintenance_ends_by_itself_and_programs_give_orders_to_all_nodes() {
     page.click("text=End maintenance now");
     assert!(comes_true(|| switches(0).errd));
 
-    let order = |word: &str| {
+    let command = |word: &str| {
         page.eval(&format!(
             "post('/api/v1/cluster/modules/demo/orders/{word}').then(a => a.json())"
         ))
     };
-    assert_eq!(order("prim")["error"], "prim is for one node: name it with ?node=");
+    assert_eq!(command("prim")["error"], "prim is for one node: name it with ?node=");
     let stopped = json!([{ "node": "node1", "error": null }, { "node": "node2", "error": null }]);
-    assert_eq!(order("stop"), stopped);
+    assert_eq!(command("stop"), stopped);
     page.wait_for_verdict("not_running");
     page.go(&format!("http://{}:9010/", site.pair.cluster.lab().machine(1).v4(0)));
     page.wait_for("[name=password]");

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::Command, time::Duration};
 
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{Arbiter, State},
 };
 use havre_lab::{
@@ -65,7 +65,7 @@ fn choose(page: &Tab, keep: &str, typed: &str) {
 
 #[track_caller]
 fn stop(pair: &LaboratoryPair, node: usize) {
-    pair.order(node, ModuleOrder::Stop).expect("it is started");
+    pair.command(node, ModuleCommand::Stop).expect("it is started");
     pair.wait_for(node, State::Stop, LIMIT).expect("it stops");
 }
 
@@ -94,7 +94,7 @@ fn protection_needs_secondary_and_witness_and_the_last_server_can_go_on() {
 
     stop(pair, 1);
     both_show("unprotected", "The application is stopped on node2");
-    pair.order(1, ModuleOrder::Start).expect("it is stopped");
+    pair.command(1, ModuleCommand::Start).expect("it is stopped");
     both_show("protected", "Your application is protected");
     pair.cluster.power_off(WITNESS).expect("it is on");
     both_show("unprotected", "The witness does not answer");
@@ -243,7 +243,7 @@ fn a_first_old_or_half_copy_can_be_chosen_and_catching_up_shows_its_progress() {
         shell(pair, 1, &format!("yes {word} | dd of={} count={mib} {how}", archive.display()));
     };
     fall_behind(&pair, "newer", 128);
-    pair.order(0, ModuleOrder::Start).expect("it is stopped");
+    pair.command(0, ModuleCommand::Start).expect("it is stopped");
     page.wait_for_text("not protected for about");
     let progress = "document.querySelector('progress')?.position";
     let first = page.eval(progress).as_f64().expect("a bar");
@@ -253,13 +253,13 @@ fn a_first_old_or_half_copy_can_be_chosen_and_catching_up_shows_its_progress() {
     for (kind, mib) in [("lost_server", 1), ("half_copy", 96)] {
         fall_behind(&pair, kind, mib);
         if kind == "half_copy" {
-            pair.order(0, ModuleOrder::Start).expect("it is stopped");
+            pair.command(0, ModuleCommand::Start).expect("it is stopped");
             page.wait_for_text("not protected for about");
             pair.cluster.power_off(1).expect("it is on");
         } else {
             pair.cluster.power_off(1).expect("it is on");
             until_verdict(&pair, 0, "/protection", "not_running");
-            pair.order(0, ModuleOrder::Start).expect("it is stopped");
+            pair.command(0, ModuleCommand::Start).expect("it is stopped");
         }
         open_choice(&page, &pair, 0, kind);
         page.wait_until("document.querySelector('[value=node2]').disabled");

@@ -245,8 +245,8 @@ fn a_refused_table_leaves_the_deadline_of_the_one_in_force() {
         set(refused).expect_err("more addresses than a filter can hold");
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
         let all = interface::interfaces(&mut netlink)?;
-        let card = all.into_iter().find(|card| card.name == "net0").expect("it has one");
-        let place = reader::place(&bpffs::place(&node.state), card.index);
+        let nic = all.into_iter().find(|nic| nic.name == "net0").expect("it has one");
+        let place = reader::place(&bpffs::place(&node.state), nic.index);
         FilterMapReader::open(&place)?.own(clock::now())
     });
     assert_eq!(taken.expect("the filter can be read"), BucketSet::EMPTY);
@@ -280,9 +280,9 @@ fn connections_are_counted_by_the_buckets_of_others() {
     farm.set_all(&|_| (Some(1), 1));
     let end = Instant::now() + Duration::from_secs(60);
     loop {
-        use havre_core::filter::FilterNews;
-        let news = farm.node(0).news.lock().expect("never poisoned").last().cloned();
-        if let Some(FilterNews::Connections { established, foreign, .. }) = &news
+        use havre_core::filter::FilterEvent;
+        let event = farm.node(0).event.lock().expect("never poisoned").last().cloned();
+        if let Some(FilterEvent::Connections { established, foreign, .. }) = &event
             && *established == 30
         {
             let mut wanted: Vec<u8> = held.iter().map(EchoConnection::bucket).collect();
@@ -293,7 +293,7 @@ fn connections_are_counted_by_the_buckets_of_others() {
                 return;
             }
         }
-        assert!(Instant::now() < end, "{news:?}");
+        assert!(Instant::now() < end, "{event:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{Phase, State},
 };
 use havre_lab::machines::farm::{FarmSpec, LaboratoryFarm, MODULE, WebServer};
@@ -42,7 +42,7 @@ fn every_node_of_a_farm_that_is_up_is_healthy_and_no_other() {
     for node in 0..3 {
         assert_eq!(health(&farm, node), Some(200), "UP Ready");
     }
-    farm.cluster.order(1, MODULE, ModuleOrder::Stop).expect("accepted");
+    farm.cluster.command(1, MODULE, ModuleCommand::Stop).expect("accepted");
     farm.cluster.wait_for(1, MODULE, &[State::Stop], LIMIT).expect("it stops");
     assert_eq!((health(&farm, 0), health(&farm, 1)), (Some(200), Some(404)));
     farm.cluster.power_off(2).expect("it dies");

@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
     demo::ledger_in,
     machines::{
@@ -52,14 +52,15 @@ const FAULT: Duration = Duration::from_secs(6);
 /// A pair that is not started yet. Its `stop_prim` creates `stopped` in `directory`.
 fn pair_in(directory: &Path, disks: Disks) -> LaboratoryPair {
     let touch = format!("touch {}/stopped", directory.display());
-    pair_with(directory, disks, ("stop_prim", &touch))
+    pair_with(directory, disks, "stop_prim", &touch)
 }
 
 /// A pair that is not started yet, and one of whose scripts begins with `command`.
 pub(crate) fn pair_with(
     directory: &Path,
     disks: Disks,
-    (script, command): (&str, &str),
+    script: &str,
+    command: &str,
 ) -> LaboratoryPair {
     let data = directory.join("disk/data");
     fs::create_dir_all(&data).expect("a new directory");
@@ -146,12 +147,12 @@ fn a_log_reader_that_hangs_stops_no_application() {
     pair.cluster.start(0).expect("it starts");
     fs::remove_file(&path).expect("it is there");
     [1, 2].into_iter().try_for_each(|machine| pair.cluster.start(machine)).expect("they start");
-    let prim = ModuleOrder::Prim { full_resync: false, force: false };
+    let prim = ModuleCommand::Prim { full_resync: false, force: false };
     pair.bring_to(0, State::Alone, prim).expect("a primary");
-    pair.bring_to(1, State::Second, ModuleOrder::Second { full_resync: false }).expect("a pair");
+    pair.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false }).expect("a pair");
     while pipe.write(b"\n").is_ok() {}
 
-    pair.order(1, ModuleOrder::Stop).expect("it is accepted");
+    pair.command(1, ModuleCommand::Stop).expect("it is accepted");
     pair.wait_for(1, State::Stop, LIMIT).expect("it stops");
     assert_serves_on(&pair, State::Stop);
     pair.cluster.stop(0, LIMIT).expect("the daemon can end although nobody reads");

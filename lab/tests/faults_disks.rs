@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::machines::disks::Disks;
 
 use crate::{faults_blocking::pair_with, fs_support::wait_for, need};
@@ -16,11 +16,11 @@ fn the_former_primary_takes_over_if_the_start_breaks_the_only_disk_of_the_new_on
     let (disk, armed) = (directory.path().join("disk"), directory.path().join("armed"));
     let command =
         format!("rm {} 2>/dev/null && mount -o remount,abort {}", armed.display(), disk.display());
-    let mut pair = pair_with(directory.path(), Disks::One, ("start_prim", &command));
+    let mut pair = pair_with(directory.path(), Disks::One, "start_prim", &command);
     pair.start_all().expect("the pair starts");
     fs::write(&armed, "").expect("a new file");
 
-    pair.order(0, ModuleOrder::Swap).expect("it is accepted");
+    pair.command(0, ModuleCommand::Swap).expect("it is accepted");
     wait_for("the start on the other node", || !armed.exists());
     pair.wait_for(0, State::Alone, LIMIT).expect("the first node runs the application again");
 }
@@ -30,7 +30,7 @@ fn an_idle_secondary_whose_records_cannot_be_written_leaves_the_pair_until_they_
     need::disks();
     need::programs(&["chattr"]);
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut pair = pair_with(directory.path(), Disks::One, ("start_prim", "exit 0"));
+    let mut pair = pair_with(directory.path(), Disks::One, "start_prim", "exit 0");
     pair.start_all().expect("the pair starts");
     let records = pair.cluster.state_dir(1).join("records");
     let chattr = |change| {

@@ -85,10 +85,10 @@ fn a_node_that_cannot_filter_says_why_and_takes_nothing() {
     std::fs::create_dir(&place).expect("a new directory");
     let foreign = site.cluster.lab().machine(0).enter(|| {
         let all = interface::interfaces(&mut Netlink::open(NetlinkFamily::Route)?)?;
-        let card = all.iter().find(|interface| interface.name == "net0").expect("its card");
+        let nic = all.iter().find(|interface| interface.name == "net0").expect("its card");
         let mount = bpffs::mount(&place)?;
         let mut filter =
-            InterfaceFilter::open("net0", card.index, &mount).map_err(std::io::Error::other)?;
+            InterfaceFilter::open("net0", nic.index, &mount).map_err(std::io::Error::other)?;
         filter.set(&InterfaceTable::EMPTY).map_err(std::io::Error::other)?;
         Ok(filter)
     });
@@ -115,7 +115,7 @@ fn a_node_that_cannot_filter_says_why_and_takes_nothing() {
     // With everything in order again the module starts. This filter runs in generic mode, and the
     // trace says so.
     site.start(0);
-    site.orders(0, "start -m web");
+    site.commands(0, "start -m web");
     serves(&site, 0, "256/256 100%");
     assert!(site.trace(0).contains("packet filter in generic mode"), "{}", site.trace(0));
 }
@@ -148,9 +148,9 @@ fn a_node_that_must_not_share_says_why_and_takes_nothing() {
     std::fs::write(&active, text.replace("port=\"80\"", "port=\"81\"")).expect("written");
     site.start(0);
     site.start(1);
-    site.orders(0, "start -m web");
+    site.commands(0, "start -m web");
     serves(&site, 0, "256/256 100%");
-    site.orders(1, "start -m web");
+    site.commands(1, "start -m web");
     let signature = |node| site.cluster.status(node, "web").expect("it answers").signature;
     let (here, there) = (signature(1), signature(0));
     assert_ne!(here, there);
@@ -164,11 +164,11 @@ fn a_node_that_must_not_share_says_why_and_takes_nothing() {
     // Another key: neither can read the other, and still only one serves.
     let present = ClusterMembership::load(&site.cluster.state_dir(1)).expect("a member");
     let key = Redacted::new([7; 32]);
-    let stranger =
+    let outsider =
         ClusterMembership::of(Bundle { key, ..present.bundle().clone() }).expect("a bundle");
-    stranger.install(&site.cluster.state_dir(1), true).expect("installed");
+    outsider.install(&site.cluster.state_dir(1), true).expect("installed");
     site.start(1);
-    site.orders(1, "start -m web");
+    site.commands(1, "start -m web");
     let words = ["node1", "another key", "havre cluster join"];
     site.says(1, "state", &words);
     site.says(1, "state", &["WAIT NotReady", "sealed with a wrong key"]);
@@ -177,7 +177,7 @@ fn a_node_that_must_not_share_says_why_and_takes_nothing() {
     site.stop(1);
     present.install(&site.cluster.state_dir(1), true).expect("installed");
     site.start(1);
-    site.orders(1, "start -m web");
+    site.commands(1, "start -m web");
     serves(&site, 0, "128/256 50%");
     serves(&site, 1, "128/256 50%");
 }

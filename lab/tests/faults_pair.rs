@@ -71,7 +71,7 @@ fn a_directory_that_cannot_be_used_is_explained_and_taken_up_when_it_can() {
     site.shell(0, &format!("echo one >{db}/one; echo two >{db}/two; sync -f {db}"));
 
     // Missing, then read-only on the secondary.
-    site.orders(1, "second -m db");
+    site.commands(1, "second -m db");
     site.says(1, "state", &["WAIT NotReady", &db, "does not exist on this node: make it"]);
     site.shell(1, &format!("mkdir {db}; mount -o remount,ro {own}"));
     site.says(1, "state", &["WAIT NotReady", "read-only file system: remount it"]);
@@ -117,7 +117,7 @@ fn a_directory_that_cannot_be_used_is_explained_and_taken_up_when_it_can() {
     site.says(0, "state", &["WAIT NotReady", "elsewhere (tmpfs)", &words, "umount"]);
     site.shell(0, &format!("umount {db}"));
     site.reaches(0, "db", &[State::Alone]);
-    site.orders(1, "second -m db");
+    site.commands(1, "second -m db");
     assert_equal(&site, &own);
     let all = contents(&site, 0, &own);
     assert!(["one", "two", "three", "four", "f"].iter().all(|name| all.contains(name)), "{all}");
@@ -154,7 +154,7 @@ fn ports_in_use_and_two_primaries_ordered_are_explained() {
     let held = machine(&site, DATA_PORT);
     site.havre(0, "prim -m db");
     site.reaches(0, "db", &[State::Alone]);
-    site.orders(1, "second -m db");
+    site.commands(1, "second -m db");
     site.says(0, "state", &["ALONE Ready", "problem", "TCP port 5600 is in use on 10.77.0.1"]);
     site.says(0, "log -m db", &["TCP port 5600 is in use", "<rfs port="]);
     site.says(1, "state", &["SECOND Transient", "problem", "10.77.0.1:5600"]);
@@ -171,11 +171,11 @@ fn ports_in_use_and_two_primaries_ordered_are_explained() {
     assert!(said.text.contains("use `swap`"), "{said:?}");
     site.havre(0, "stop -m db");
     site.reaches(0, "db", &[State::Stop]);
-    let orders = [site.spawn(0, "prim -m db"), site.spawn(1, "prim -m db")];
-    for (node, order) in orders.into_iter().enumerate() {
+    let commands = [site.spawn(0, "prim -m db"), site.spawn(1, "prim -m db")];
+    for (node, command) in commands.into_iter().enumerate() {
         // Refused if it comes when the other node is primary already.
-        if !site.ended(order).ok {
-            site.orders(node, "second -m db");
+        if !site.ended(command).ok {
+            site.commands(node, "second -m db");
         }
     }
     let serves = [State::Prim, State::Second];
@@ -225,7 +225,7 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
     site.havre(0, "prim -m db");
     site.reaches(0, "db", &[State::Alone]);
     site.shell(0, &format!("echo kept >{own}/db/file; sync -f {own}/db"));
-    site.orders(1, "second -m db");
+    site.commands(1, "second -m db");
     let ended = ["problem", "is not valid now (valid until", "havre cluster renew"];
     site.says(1, "state", &ended);
     site.says(1, "log -m db", &ended[1..]);
@@ -242,7 +242,7 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
     site.start(1);
     site.havre(0, "start -m db");
     site.reaches(0, "db", &[State::Alone]);
-    site.orders(1, "second -m db");
+    site.commands(1, "second -m db");
     let foreign = ["problem", "is not a member of this cluster", "havre cluster join"];
     site.says(1, "state", &foreign);
     site.says(0, "state", &["problem", "does not accept this node's certificate", "cluster join"]);
@@ -251,7 +251,7 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
     site.stop(1);
     join(&site, 1, &ClusterMembership::of(bundle).expect("a bundle"));
     site.start(1);
-    site.orders(1, "second -m db");
+    site.commands(1, "second -m db");
     assert_equal(&site, &own);
     site.stop(1);
 
@@ -327,7 +327,7 @@ fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
     site.start(0);
 
     // Missing: there is nothing to start, and the log says so.
-    site.orders(0, "prim -m app");
+    site.commands(0, "prim -m app");
     site.reaches(0, "app", &[State::Alone]);
     site.says(0, "log -A -m app", &["Script start_prim absent"]);
     site.havre(0, "stop -m app");
@@ -340,7 +340,7 @@ fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
         ("#!/bin/sh\r\nexit 0\n", 0o755, "dos2unix"),
     ] {
         script("start_prim", Some(text), mode);
-        site.orders(0, "prim -m app");
+        site.commands(0, "prim -m app");
         site.says(0, "log -m app", &[words]);
         site.reaches(0, "app", &[State::Stop]);
         site.says(0, "log -m app", &["Action stop called by start_prim: start_prim failed"]);
@@ -349,7 +349,7 @@ fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
     // Hanging at the stop: killed at its limit, again by force, and then the module is stopped.
     script("start_prim", None, 0);
     script("stop_prim", Some("#!/bin/sh\nsleep 600\n"), 0o755);
-    site.orders(0, "prim -m app");
+    site.commands(0, "prim -m app");
     site.reaches(0, "app", &[State::Alone]);
     site.havre(0, "stop -m app");
     site.reaches(0, "app", &[State::Stop]);
@@ -357,7 +357,7 @@ fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
 
     // Hanging at the start: shown as such, and `forcestop` ends it.
     script("start_prim", Some("#!/bin/sh\nsleep 600\n"), 0o755);
-    site.orders(0, "prim -m app");
+    site.commands(0, "prim -m app");
     site.says(0, "state", &["ALONE Transient"]);
     let forced = site.havre(0, "forcestop -m app");
     assert!(forced.ok, "{forced:?}");

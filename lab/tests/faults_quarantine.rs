@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
     demo,
     machines::pair::{LaboratoryPair, WITNESS},
@@ -37,9 +37,9 @@ fn start_the_wrong_way(pair: &mut LaboratoryPair) {
     for node in [0, 1] {
         pair.wait_for(node, State::Stop, LIMIT).expect("it answers");
     }
-    let prim = ModuleOrder::Prim { full_resync: false, force: false };
+    let prim = ModuleCommand::Prim { full_resync: false, force: false };
     pair.bring_to(0, State::Alone, prim).expect("it serves");
-    pair.order(1, ModuleOrder::Start).expect("it starts");
+    pair.command(1, ModuleCommand::Start).expect("it starts");
 }
 
 #[track_caller]
@@ -70,7 +70,7 @@ fn an_initial_sync_onto_a_full_directory_asks_quarantines_and_is_reported() {
     assert!(!log.contains("Split brain"), "{log}");
 
     // The files can be listed on a primary too, whose directory is behind a mount.
-    pair.order(0, ModuleOrder::Swap).expect("a switchover");
+    pair.command(0, ModuleCommand::Swap).expect("a switchover");
     pair.wait_for(1, State::Prim, LIMIT).expect("it takes over");
     until_said(&pair, 1, &["quarantine", "list"], "photo29");
     until_said(&pair, 1, &["quarantine", "acknowledge"], "");

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{demo, machines::pair::LaboratoryPair};
 
 use crate::{
@@ -93,7 +93,7 @@ fn a_resync_from_the_damaged_copy_keeps_the_good_version() {
     pair.start_all().expect("both serve");
     rot(&pair.disk(1).join("db"), 17 << 20);
     pair.cluster.havre(0, &["verify"]).expect_err("they differ");
-    pair.order(0, ModuleOrder::Swap).expect("a switchover");
+    pair.command(0, ModuleCommand::Swap).expect("a switchover");
     pair.wait_for(1, State::Prim, LIMIT).expect("it takes over");
     let data = directory.path().join("data");
     let rename = || fs::rename(data.join("db"), data.join("renamed"));

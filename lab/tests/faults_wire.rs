@@ -167,7 +167,7 @@ fn a_neighbouring_release_is_spoken_to_and_a_distant_one_is_told_what_to_upgrade
         two_nodes(&own, vec![mirror(&own, &[])])
     });
     site.start(0);
-    site.orders(0, "prim -m db");
+    site.commands(0, "prim -m db");
     site.reaches(0, "db", &[State::Alone]);
 
     // The next release, for which this one is the one before: version 2 is spoken.

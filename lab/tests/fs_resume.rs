@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use havre_linux::storage::holder::HolderClient;
+use havre_linux::storage::descriptor_store::DescriptorStoreClient;
 use rustix::fs::{CWD, RenameFlags};
 
 use crate::{
@@ -161,7 +161,7 @@ fn survive(mode: &str) {
         joined.2.expect(ok);
         (joined.0.expect(ok), joined.1.expect(ok))
     });
-    let client = HolderClient::connect(&socket).expect("the holder runs");
+    let client = DescriptorStoreClient::connect(&socket).expect("the holder runs");
     let kept = client.fetch(&mounted).expect("fetch").expect("the mount is held");
     assert!(kept.orphans.len() <= 2, "files that are gone are let go: {}", kept.orphans.len());
     drop(kept);
@@ -199,10 +199,10 @@ fn a_daemon_that_is_killed_while_it_collects_the_cache_makes_way_for_the_next() 
     let served = ServedDirectory::start_held(&mounted, "ending-back", &top.path().join("holder"));
     let mut file = fs::File::create(mounted.join("open")).expect("create");
     file.write_all(b"cached").expect("write");
-    let order = mounted.with_file_name("end");
-    fs::write(&order, "").expect("write");
+    let command = mounted.with_file_name("end");
+    fs::write(&command, "").expect("write");
     wait_for("the collector's write", || {
-        !order.exists() && !order.with_extension("taken").exists()
+        !command.exists() && !command.with_extension("taken").exists()
     });
     served.crash();
     file.sync_all().expect("the next server answers");

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::machines::pair::{LaboratoryPair, MODULE, PairSpec};
 
 use crate::{
@@ -81,14 +81,15 @@ fn a_load_balancer_follows_the_primary_through_start_swap_failover_and_stop() {
         pair.wait_for(node, State::Stop, LIMIT).expect("daemons run");
         assert_eq!(code(&pair, node), Some(404), "stopped");
     }
-    pair.bring_to(0, State::Alone, ModuleOrder::Prim { full_resync: false, force: false })
+    pair.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })
         .expect("it starts");
     becomes(&pair, 0, 200);
-    pair.bring_to(1, State::Second, ModuleOrder::Second { full_resync: false }).expect("it starts");
+    pair.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })
+        .expect("it starts");
     pair.wait_for(0, State::Prim, LIMIT).expect("it starts");
     assert_eq!((code(&pair, 0), code(&pair, 1)), (Some(200), Some(404)), "PRIM and SECOND");
 
-    pair.order(0, ModuleOrder::Swap).expect("accepted");
+    pair.command(0, ModuleCommand::Swap).expect("accepted");
     pair.wait_for(1, State::Prim, LIMIT).expect("it swaps");
     pair.wait_for(0, State::Second, LIMIT).expect("it swaps");
     becomes(&pair, 1, 200);
@@ -113,7 +114,7 @@ fn a_load_balancer_follows_the_primary_through_start_swap_failover_and_stop() {
         std::thread::sleep(Duration::from_millis(20));
     };
     becomes(&pair, primary, 200);
-    pair.order(primary, ModuleOrder::Stop).expect("accepted");
+    pair.command(primary, ModuleCommand::Stop).expect("accepted");
     pair.wait_for(primary, State::Stop, LIMIT).expect("it stops");
     assert_eq!(code(&pair, primary), Some(404), "stopped");
 }

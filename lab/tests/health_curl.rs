@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::machines::{
     Lab,
     farm::{self, FarmSpec, LaboratoryFarm, WebServer},
@@ -93,16 +93,17 @@ fn curl_follows_a_mirror_through_start_failover_and_stop() {
         pair.wait_for(node, State::Stop, LIMIT).expect("daemons run");
     }
     balancer.sees(pair.cluster.lab(), 0, Some(404), "node1, stopped");
-    pair.bring_to(0, State::Alone, ModuleOrder::Prim { full_resync: false, force: false })
+    pair.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })
         .expect("it starts");
     balancer.sees(pair.cluster.lab(), 0, Some(200), "node1, after `havre prim` there");
-    pair.bring_to(1, State::Second, ModuleOrder::Second { full_resync: false }).expect("it starts");
+    pair.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })
+        .expect("it starts");
     balancer.sees(pair.cluster.lab(), 1, Some(404), "node2, after `havre second` there");
     balancer.sees(pair.cluster.lab(), 0, Some(200), "node1, still");
     pair.cluster.power_off(0).expect("it dies");
     balancer.sees(pair.cluster.lab(), 1, Some(200), "node2, after node1 lost its power");
     balancer.sees(pair.cluster.lab(), 0, None, "node1");
-    pair.order(1, ModuleOrder::Stop).expect("accepted");
+    pair.command(1, ModuleCommand::Stop).expect("accepted");
     balancer.sees(pair.cluster.lab(), 1, Some(404), "node2, after `havre stop`");
 }
 
@@ -125,13 +126,13 @@ fn curl_follows_a_farm_through_start_failover_and_stop() {
     for node in [0, 1] {
         let cluster = &farm.cluster;
         cluster.wait_for(node, farm::MODULE, &[State::Stop], LIMIT).expect("daemons run");
-        cluster.order(node, farm::MODULE, ModuleOrder::Start).expect("accepted");
+        cluster.command(node, farm::MODULE, ModuleCommand::Start).expect("accepted");
     }
     lab(&farm, 0, Some(200), "node1, after `havre start` on both");
     lab(&farm, 1, Some(200), "node2");
     farm.cluster.power_off(0).expect("it dies");
     lab(&farm, 0, None, "node1, without power");
     lab(&farm, 1, Some(200), "node2, which serves all clients now");
-    farm.cluster.order(1, farm::MODULE, ModuleOrder::Stop).expect("accepted");
+    farm.cluster.command(1, farm::MODULE, ModuleCommand::Stop).expect("accepted");
     lab(&farm, 1, Some(404), "node2, after `havre stop`");
 }

@@ -252,8 +252,8 @@ fn the_nodes_own_address_can_be_set_anew_and_outlives_the_virtual_one() {
         all.into_iter().find(|a| a.addr == addr)
     };
     let before = find(own).expect("it is set");
-    let order = |set: bool| {
-        let order = || {
+    let command = |set: bool| {
+        let command = || {
             let mut netlink = Netlink::open(NetlinkFamily::Route)?;
             if set {
                 interface::set_address_for_ever(&mut netlink, before)
@@ -261,12 +261,12 @@ fn the_nodes_own_address_can_be_set_anew_and_outlives_the_virtual_one() {
                 interface::remove_address(&mut netlink, before).map(drop)
             }
         };
-        machine.enter(order).expect("root may do that");
+        machine.enter(command).expect("root may do that");
     };
-    order(false);
+    command(false);
     // Longer than two renewals: the virtual address is alone, and would be the first.
     std::thread::sleep(Duration::from_millis(1_200));
-    order(true);
+    command(true);
     let end = Instant::now() + Duration::from_secs(10);
     while find(vip).is_none() {
         assert!(Instant::now() < end, "the virtual address does not come back");
@@ -412,8 +412,8 @@ fn a_removal_overtakes_a_pending_addition() {
         lab.machine(0).enter(|| VirtualAddresses::start(settings())).expect("the keeper starts");
     // Another machine has the address, so that the addition waits for as long as it may.
     set_address(&lab, 1, addr, 600);
-    let order = host.order(addr);
-    let add = || Ok(host.carry_out(&virtual_ip(addr), order, DuplicateDetection::Thorough));
+    let command = host.command(addr);
+    let add = || Ok(host.carry_out(&virtual_ip(addr), command, DuplicateDetection::Thorough));
     let result = std::thread::scope(|scope| {
         let adding = scope.spawn(|| lab.machine(0).enter(add).expect("it is on"));
         std::thread::sleep(Duration::from_millis(50));

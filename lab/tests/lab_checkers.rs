@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::{effect::ModuleOrder, resource::ResourceState, status::State};
+use havre_core::{effect::ModuleCommand, resource::ResourceState, status::State};
 use havre_lab::machines::cluster::{Cluster, ClusterSpec, ModuleSpec};
 use havre_linux::network::{
     interface::{self, InterfaceAddress},
@@ -163,7 +163,7 @@ const WATCHED: &str = "<errd polltimer=\"2s\">\
 const RUN: &str = "cp \"$(command -v sleep)\" \"$SAFEUSERVAR/secapp\" 2>/dev/null\n\
     \"$SAFEUSERVAR/secapp\" 86397 &\necho $! >>\"$SAFEUSERVAR/pids\"";
 /// An unprivileged user's program of the same name.
-const STRANGER: &str = "printf secapp >/proc/self/comm; while :; do sleep 1; done";
+const OUTSIDER: &str = "printf secapp >/proc/self/comm; while :; do sleep 1; done";
 
 #[test]
 fn a_handler_starts_the_application_again_once_and_a_stranger_does_not_hide_its_death() {
@@ -173,9 +173,9 @@ fn a_handler_starts_the_application_again_once_and_a_stranger_does_not_hide_its_
     site.reaches(0, "app", &[State::Up]);
     site.until_resource("app", "proc.secapp", ResourceState::Up);
     let mut nobody = Command::new("setpriv");
-    nobody.args(["--reuid=65534", "--clear-groups", "sh", "-c", STRANGER]).stdin(Stdio::null());
-    let mut stranger = site.cluster.spawn(0, &mut nobody).expect("setpriv is installed");
-    let name = PathBuf::from(format!("/proc/{}/comm", stranger.id()));
+    nobody.args(["--reuid=65534", "--clear-groups", "sh", "-c", OUTSIDER]).stdin(Stdio::null());
+    let mut outsider = site.cluster.spawn(0, &mut nobody).expect("setpriv is installed");
+    let name = PathBuf::from(format!("/proc/{}/comm", outsider.id()));
     assert!(soon(|| text_of(&name).trim() == "secapp"), "{}", text_of(&name));
 
     let daemon = site.cluster.daemon_pid(0).expect("it runs");
@@ -198,7 +198,7 @@ fn a_handler_starts_the_application_again_once_and_a_stranger_does_not_hide_its_
     let own = all.filter(|p| text_of(&p.join("cmdline")).ends_with("secapp\u{0}86397\u{0}"));
     let scores: Vec<String> = own.map(|p| text_of(&p.join("oom_score_adj"))).collect();
     assert_eq!(scores, ["0\n"], "it runs, and is no more precious than other programs");
-    stranger.kill().and_then(|()| stranger.wait()).expect("it ran all the time");
+    outsider.kill().and_then(|()| outsider.wait()).expect("it ran all the time");
 }
 
 #[test]
@@ -210,16 +210,16 @@ fn a_module_of_another_node_is_watched_under_tls_and_its_restart_is_seen() {
     site.reaches(0, "front", &[State::Up]);
     site.until_resource("front", "module.db", ResourceState::Up);
     let starts = site.starts("front");
-    let order = |order| {
-        site.cluster.order(1, "db", order).expect("it is accepted");
+    let command = |command| {
+        site.cluster.command(1, "db", command).expect("it is accepted");
     };
-    order(ModuleOrder::Restart);
+    command(ModuleCommand::Restart);
     assert!(soon(|| site.starts("front") > starts), "a stopstart follows");
-    order(ModuleOrder::Stop);
+    command(ModuleCommand::Stop);
     site.until_resource("front", "module.db", ResourceState::Down);
     let waits = || site.cluster.status(0, "front").is_some_and(|s| s.state == State::Wait);
     assert!(soon(waits), "it waits");
-    order(ModuleOrder::Start);
+    command(ModuleCommand::Start);
     site.reaches(0, "front", &[State::Up]);
 }
 
@@ -232,9 +232,9 @@ fn an_address_that_vanishes_or_that_another_host_has_too_is_down() {
     let change = |cluster: &Cluster, machine: usize, set: bool| {
         let changed = cluster.lab().machine(machine).in_network(|| {
             let mut netlink = Netlink::open(NetlinkFamily::Route)?;
-            let cards = interface::interfaces(&mut netlink)?;
-            let card = cards.iter().find(|card| card.name == "net0").expect("every machine's");
-            let address = InterfaceAddress { index: card.index, addr, prefix: 24 };
+            let nics = interface::interfaces(&mut netlink)?;
+            let nic = nics.iter().find(|nic| nic.name == "net0").expect("every machine's");
+            let address = InterfaceAddress { index: nic.index, addr, prefix: 24 };
             if set {
                 interface::set_address_for_ever(&mut netlink, address)
             } else {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use havre_lab::scenario::{self, ScenarioOutcome};
 use havre_sim::{
     expect::Property,
-    fuzz::ScenarioVerdict,
+    fuzz::ScenarioResult,
     scenario::{Scenario, files_below},
 };
 
@@ -27,9 +27,9 @@ fn run(name: &str, source: &str) -> ScenarioOutcome {
 /// violation of what must never happen is not tried again.
 fn at_leisure(name: &str, source: &str, outcome: ScenarioOutcome) -> ScenarioOutcome {
     let late = match &outcome.verdict {
-        ScenarioVerdict::Passed => false,
-        ScenarioVerdict::Violated { violation, .. } => violation.property == Property::Expected,
-        ScenarioVerdict::Inconclusive(_) => outcome.skipped.is_empty(),
+        ScenarioResult::Passed => false,
+        ScenarioResult::Violated { violation, .. } => violation.property == Property::Expected,
+        ScenarioResult::Inconclusive(_) => outcome.skipped.is_empty(),
     };
     if !late {
         return outcome;
@@ -78,7 +78,7 @@ fn a_farm_that_is_too_large_for_one_machine_is_named_and_never_green() {
         nodes = 32
     "#;
     let outcome = run("large", source);
-    let ScenarioVerdict::Inconclusive(why) = &outcome.verdict else {
+    let ScenarioResult::Inconclusive(why) = &outcome.verdict else {
         panic!("{:?}", outcome.verdict)
     };
     assert!(why.contains("a farm of 32 nodes"), "{why}");
@@ -98,8 +98,8 @@ fn pass(files: &[PathBuf]) {
 #[track_caller]
 fn passes(name: &str, outcome: &ScenarioOutcome) {
     match &outcome.verdict {
-        ScenarioVerdict::Passed => {}
-        ScenarioVerdict::Inconclusive(_) if !outcome.skipped.is_empty() => {}
+        ScenarioResult::Passed => {}
+        ScenarioResult::Inconclusive(_) if !outcome.skipped.is_empty() => {}
         verdict => panic!("{name}: {verdict:?}"),
     }
     let steps = format!("all steps of {name} ({})", outcome.skipped.join("; "));
@@ -161,7 +161,7 @@ fn a_cut_in_one_direction_is_survived_and_counted() {
     "#;
     let outcome = run("one-way", source);
     let outcome = at_leisure("one-way", source, outcome);
-    assert_eq!(outcome.verdict, ScenarioVerdict::Passed);
+    assert_eq!(outcome.verdict, ScenarioResult::Passed);
     assert!(outcome.acknowledged > 20, "{outcome:?}");
 }
 
@@ -200,7 +200,7 @@ fn what_does_not_come_true_is_a_violation_that_names_the_line() {
         ]
     "#;
     let outcome = run("wrong", source);
-    let ScenarioVerdict::Violated { violation, .. } = outcome.verdict else {
+    let ScenarioResult::Violated { violation, .. } = outcome.verdict else {
         panic!("{:?}", outcome.verdict);
     };
     assert_eq!(violation.property, Property::Expected);
@@ -249,7 +249,7 @@ fn what_reality_cannot_do_is_named_and_never_green() {
         ]
     "#;
     let outcome = run("impossible", source);
-    let ScenarioVerdict::Inconclusive(why) = &outcome.verdict else {
+    let ScenarioResult::Inconclusive(why) = &outcome.verdict else {
         panic!("{:?}", outcome.verdict)
     };
     assert!(why.contains("drift") && why.contains("not possible here"), "{why}");

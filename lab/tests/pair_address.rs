@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
     demo::workload::Workload,
     machines::{
@@ -144,7 +144,7 @@ fn a_swap_moves_the_address() {
     for round in 0..rounds() {
         let primary = both_serve(&pair);
         let took = gap(&mut pair, |pair| {
-            pair.order(primary, ModuleOrder::Swap).expect("the daemon obeys");
+            pair.command(primary, ModuleCommand::Swap).expect("the daemon obeys");
             pair.wait_for(1 - primary, State::Prim, LIMIT).expect("the roles are exchanged");
         });
         eprintln!("round {round}: service gap {} ms", took.as_millis());

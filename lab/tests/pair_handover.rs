@@ -9,7 +9,7 @@ use std::{
 };
 
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{ModuleStatus, State},
 };
 use havre_lab::{
@@ -43,7 +43,7 @@ fn what_an_application_saves_while_it_stops_is_there_when_the_other_node_starts_
     pair.start_all().expect("the pair starts");
     for _ in 0..rounds().max(2) {
         let old = pair.wait_until_whole(LIMIT).expect("both serve");
-        pair.order(old, ModuleOrder::Swap).expect("the order is accepted");
+        pair.command(old, ModuleCommand::Swap).expect("the order is accepted");
         pair.wait_for(1 - old, State::Prim, LIMIT).expect("it takes over");
         let found = pair.cluster.state_dir(1 - old).join("var").join(MODULE).join("found");
         let found = fs::read_to_string(found).expect("start_prim has looked");

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
     demo::{PORT, spec, workload::Workload},
     ledger,
@@ -127,7 +127,7 @@ fn files_that_are_changed_while_both_nodes_are_stopped_are_those_of_the_last_pri
     for content in ["first", "second"] {
         // Everything is on both nodes when the primary ends; the other one goes on alone.
         for node in [primary, 1 - primary] {
-            pair.order(node, ModuleOrder::Stop).expect("it runs");
+            pair.command(node, ModuleCommand::Stop).expect("it runs");
             pair.wait_for(node, State::Stop, LIMIT).expect("it stops");
             pair.wait_for_one_of(1 - node, &[State::Alone, State::Stop], LIMIT)
                 .expect("it goes on");
@@ -136,7 +136,7 @@ fn files_that_are_changed_while_both_nodes_are_stopped_are_those_of_the_last_pri
         fs::create_dir_all(pair.disk(primary).join("etc")).expect("mkdir");
         fs::write(pair.disk(primary).join("etc/conf"), content).expect("write");
         for node in [0, 1] {
-            pair.order(node, ModuleOrder::Start).expect("it is stopped");
+            pair.command(node, ModuleCommand::Start).expect("it is stopped");
         }
         assert_eq!(pair.wait_until_whole(LIMIT).expect("both serve"), primary);
         let there = fs::read_to_string(pair.disk(1 - primary).join("etc/conf"));
@@ -214,10 +214,12 @@ fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
     systemctl(&cluster, 0, "start");
     systemctl(&cluster, 1, "start");
     cluster
-        .order(0, MODULE, ModuleOrder::Prim { full_resync: false, force: false })
+        .command(0, MODULE, ModuleCommand::Prim { full_resync: false, force: false })
         .expect("it is stopped");
     reaches(&cluster, 0, State::Alone);
-    cluster.order(1, MODULE, ModuleOrder::Second { full_resync: false }).expect("it is stopped");
+    cluster
+        .command(1, MODULE, ModuleCommand::Second { full_resync: false })
+        .expect("it is stopped");
     reaches(&cluster, 1, State::Second);
     reaches(&cluster, 0, State::Prim);
 
@@ -270,10 +272,10 @@ fn a_primary_that_is_fenced_kills_its_services_without_its_stop_script() {
     assert!(succeeds(&["start", "app"]) && succeeds(&["start", "havre"]));
     cluster.wait_for(0, MODULE, &[State::Stop], LIMIT).expect("the daemon answers");
     assert!(succeeds(&["is-active", "app"]), "a stopped module leaves the service alone");
-    let prim = ModuleOrder::Prim { full_resync: false, force: false };
-    cluster.order(0, MODULE, prim).expect("it is stopped");
+    let prim = ModuleCommand::Prim { full_resync: false, force: false };
+    cluster.command(0, MODULE, prim).expect("it is stopped");
     cluster.wait_for(0, MODULE, &[State::Alone], LIMIT).expect("it serves");
-    cluster.order(0, MODULE, ModuleOrder::ForceStop).expect("it runs");
+    cluster.command(0, MODULE, ModuleCommand::ForceStop).expect("it runs");
     cluster.wait_for(0, MODULE, &[State::Stop], LIMIT).expect("it stops");
     assert!(!succeeds(&["is-active", "app"]));
 }

@@ -148,7 +148,7 @@ impl OperatedCluster {
     /// Gives an order, and repeats it while it is refused: a node that has just started has not
     /// heard its peer yet.
     #[track_caller]
-    pub(crate) fn orders(&self, node: usize, line: &str) {
+    pub(crate) fn commands(&self, node: usize, line: &str) {
         until(|| self.havre(node, line).ok.then_some(()), || format!("refused: {line}"));
     }
 

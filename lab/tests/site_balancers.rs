@@ -126,10 +126,10 @@ impl BalancedSite {
 
     /// Asks at the clients' address. Returns who answered, and the connection before the body.
     fn get(&self, port: u16, path: &str) -> io::Result<(String, BufReader<TcpStream>)> {
-        let (address, patience) = ((Lab::virtual_v4(0), port).into(), Duration::from_secs(2));
+        let (address, grace_period) = ((Lab::virtual_v4(0), port).into(), Duration::from_secs(2));
         let mut stream =
-            self.0.lab().as_client(|| TcpStream::connect_timeout(&address, patience))?;
-        stream.set_read_timeout(Some(patience))?;
+            self.0.lab().as_client(|| TcpStream::connect_timeout(&address, grace_period))?;
+        stream.set_read_timeout(Some(grace_period))?;
         stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: site\r\n\r\n").as_bytes())?;
         let (mut reader, mut head) = (BufReader::new(stream), String::new());
         while reader.read_line(&mut head)? > "\r\n".len() {}

@@ -78,7 +78,7 @@ fn a_change_of_one_module_touches_no_other_and_is_made_on_all_nodes_or_on_none()
     site.does(0, "module config -m shop");
     site.does(0, "prim -m shop");
     site.reaches(0, "shop", &[State::Alone]);
-    site.orders(1, "second -m shop");
+    site.commands(1, "second -m shop");
     site.whole("shop");
     let pid = || {
         let var = site.cluster.state_dir(0).join("var/shop/pid");
@@ -133,7 +133,7 @@ fn a_change_of_one_module_touches_no_other_and_is_made_on_all_nodes_or_on_none()
     assert_eq!(site.status(0, "shop").starts, 1);
     let stops = |log: &str| log.matches("Script stop_prim").count();
     assert_eq!(stops(&log), stops(&site.log(0, "shop")), "{}", site.log(0, "shop"));
-    is_known_to_the_guard(&mut site, &web);
+    is_known_to_the_watchdog(&mut site, &web);
 }
 
 /// Removes the module `web` from both nodes, with one command for each step.
@@ -154,12 +154,12 @@ fn is_taken_away_from_both(site: &OperatedCluster) {
 
 /// The guard must know a module that was installed while the daemon ran: if the daemon hangs, the
 /// module loses its address.
-fn is_known_to_the_guard(site: &mut OperatedCluster, web: &std::path::Path) {
+fn is_known_to_the_watchdog(site: &mut OperatedCluster, web: &std::path::Path) {
     site.does(0, &format!("module install {}", web.display()));
     site.does(0, "module config -m web");
     site.does(0, "prim -m web");
     site.reaches(0, "web", &[State::Alone]);
-    site.orders(1, "second -m web");
+    site.commands(1, "second -m web");
     site.whole("web");
     site.cluster.freeze_daemon(0, true).expect("it runs");
     site.reaches(1, "web", &[State::Alone]);

@@ -167,7 +167,7 @@ fn a_database_and_a_web_site_on_two_nodes_outlive_the_loss_of_either() {
         if victim == 1 {
             author.take().into_iter().for_each(PageWriter::end);
         }
-        site.orders(1 - victim, &format!("swap -m {moved}"));
+        site.commands(1 - victim, &format!("swap -m {moved}"));
         site.reaches(victim, moved, &[State::Prim]);
         site.reaches(1 - victim, moved, &[State::Second]);
         if victim == 1 {
@@ -221,7 +221,7 @@ fn both_run(server: &PostgreSql) -> OperatedCluster {
     for (module, preferred) in [("postgresql", 0), ("nginx", 1)] {
         site.does(preferred, &format!("prim -m {module}"));
         site.reaches(preferred, module, &[State::Alone]);
-        site.orders(1 - preferred, &format!("second -m {module}"));
+        site.commands(1 - preferred, &format!("second -m {module}"));
         assert_eq!(site.whole(module), preferred);
     }
     site

@@ -36,7 +36,7 @@ fn page(name: &str) -> ManualPage {
 struct Shop {
     site: Servers,
     /// What the application has acknowledged.
-    orders: BTreeSet<usize>,
+    commands: BTreeSet<usize>,
     _directory: TempDir,
 }
 
@@ -61,7 +61,7 @@ impl Shop {
             havre module install web; havre module config -m web
             havre -H '*' start -m web; havre -H '*' waitstart --all";
         give(&mut site, 0, farm);
-        let mut shop = Self { site, orders: BTreeSet::new(), _directory: directory };
+        let mut shop = Self { site, commands: BTreeSet::new(), _directory: directory };
         shop.serves();
         shop
     }
@@ -87,12 +87,12 @@ impl Shop {
     #[track_caller]
     fn serves(&mut self) {
         self.until(CLIENT, &format!("{WEB} ping && {SHOP} scard orders"));
-        let order = self.orders.len();
-        self.orders.insert(order);
-        let ask = format!("{SHOP} sadd orders {order} >/dev/null; {SHOP} smembers orders");
+        let command = self.commands.len();
+        self.commands.insert(command);
+        let ask = format!("{SHOP} sadd orders {command} >/dev/null; {SHOP} smembers orders");
         let stored = self.give(CLIENT, &ask);
         let stored = stored.lines().map(|line| line.parse().expect("a number"));
-        assert_eq!(stored.collect::<BTreeSet<usize>>(), self.orders);
+        assert_eq!(stored.collect::<BTreeSet<usize>>(), self.commands);
     }
 
     #[track_caller]
@@ -113,8 +113,8 @@ fn everyday_commands_backup_and_support_work_behind_the_firewall() {
     need_shop();
     let mut shop = Shop::open("");
     assert!(shop.follow(&page("ports").section("Check")).contains("tcp 5600"));
-    let stranger = "timeout 1 bash -c ': </dev/tcp/10.77.0.1/9453'";
-    shop.give(CLIENT, &format!("{stranger} && exit 1; [ $? = 124 ]"));
+    let outsider = "timeout 1 bash -c ': </dev/tcp/10.77.0.1/9453'";
+    shop.give(CLIENT, &format!("{outsider} && exit 1; [ $? = 124 ]"));
 
     let everyday = page("everyday");
     assert!(shop.follow(&everyday.section("Look")).contains("the witness runs"));
@@ -129,11 +129,11 @@ fn everyday_commands_backup_and_support_work_behind_the_firewall() {
     shop.follow(&everyday.section("Take it back into service"));
     shop.give(1, "havre stop -m web; havre start --all; havre waitstart --all");
 
-    let (backup, saved) = (page("backup"), shop.orders.clone());
+    let (backup, saved) = (page("backup"), shop.commands.clone());
     shop.follow(&backup.section("Back up the data"));
     shop.follow(&backup.section("Back up the configuration"));
     shop.give(0, "havre config check shop.safe");
-    shop.orders = saved;
+    shop.commands = saved;
     shop.follow(&backup.section("Restore the data"));
     shop.give(0, "havre swap -m shop; havre waitstate -m shop PRIM");
     shop.serves();

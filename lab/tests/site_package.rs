@@ -154,7 +154,7 @@ fn a_package_of_another_hand_installs_runs_and_fails_over_unedited() {
     site.does(0, "config -m counter");
     site.does(0, "prim -m counter");
     site.reaches(0, "counter", &[State::Alone]);
-    site.orders(1, "second -m counter");
+    site.commands(1, "second -m counter");
     assert_eq!(site.whole("counter"), 0);
     counts(&site, 0);
     let log = site.log(0, "counter");
@@ -188,7 +188,7 @@ fn a_package_of_another_hand_installs_runs_and_fails_over_unedited() {
     site.answers(0);
     site.does(0, "start -m counter");
     assert_eq!(site.whole("counter"), 1);
-    site.orders(0, "swap -m counter");
+    site.commands(0, "swap -m counter");
     site.reaches(0, "counter", &[State::Prim]);
     assert!(counts(&site, 0) > after);
     for number in [1, 0] {

@@ -98,8 +98,8 @@ fn remove(site: &mut PackageSite, written: &[String]) {
     site.follow("removal.md", "Delete keys and state");
     assert_eq!(site.on_all("ls -A /var/lib/havre"), ["", "", ""]);
     for node in 0..2 {
-        let orders = site.servers.shell(node, "cat /srv/shop/orders").expect("a plain file");
-        assert_eq!(orders.lines().collect::<Vec<_>>(), written, "node {node}");
+        let commands = site.servers.shell(node, "cat /srv/shop/orders").expect("a plain file");
+        assert_eq!(commands.lines().collect::<Vec<_>>(), written, "node {node}");
     }
     pid(site, 0, "shop");
 }

@@ -60,7 +60,7 @@ fn a_direct_write_with_o_dsync_waits_for_the_other_node_however_it_is_made() {
             let writer = std::thread::spawn(move || write(file));
             std::thread::sleep(Duration::from_millis(300));
             assert!(!writer.is_finished(), "{name} did not wait for the other node: {direct:?}");
-            pair.solo();
+            pair.standalone();
             ended(writer);
         }
     }
@@ -82,7 +82,7 @@ fn parallel_writers_do_not_wait_for_each_other() {
     std::thread::sleep(Duration::from_millis(100));
     ended(write(other, 1));
     assert!(!waiting.is_finished());
-    pair.solo();
+    pair.standalone();
     ended(waiting);
 }
 

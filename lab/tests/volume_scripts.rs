@@ -143,13 +143,13 @@ struct ScriptedPair {
 
 impl ScriptedPair {
     /// Reacts to the primary's news as the control loop would.
-    fn take_news(&mut self) {
-        let news = |node: &mut Node| node.running.as_mut()?.1.try_recv().ok();
-        while let Some(news) = news(&mut self.pair.source) {
-            match (news, self.secondary) {
+    fn take_events(&mut self) {
+        let event = |node: &mut Node| node.running.as_mut()?.1.try_recv().ok();
+        while let Some(event) = event(&mut self.pair.source) {
+            match (event, self.secondary) {
                 (_, SecondaryState::Away) => {}
-                (VolumeNews::CaughtUp { .. }, _) => self.secondary = SecondaryState::InSync,
-                (VolumeNews::PeerLost { .. }, _) => self.away(),
+                (VolumeEvent::CaughtUp { .. }, _) => self.secondary = SecondaryState::InSync,
+                (VolumeEvent::PeerLost { .. }, _) => self.away(),
                 _ => {}
             }
         }
@@ -157,12 +157,12 @@ impl ScriptedPair {
 
     fn away(&mut self) {
         self.pair.target.crash();
-        self.pair.solo();
+        self.pair.standalone();
         self.secondary = SecondaryState::Away;
     }
 
     fn admit(&mut self) {
-        self.take_news();
+        self.take_events();
         if self.secondary == SecondaryState::Away {
             self.pair.admit(false);
             self.pair.follow();
@@ -182,9 +182,9 @@ impl ScriptedPair {
     fn end_in_sync(&mut self) -> bool {
         self.resync();
         self.pair.source.ask_ok(VolumeRequest::Close { clean: true });
-        let (_, news) = self.pair.source.running.as_mut().expect("it runs");
-        let mut news = std::iter::from_fn(|| news.try_recv().ok());
-        !news.any(|it| matches!(it, VolumeNews::PeerLost { .. }))
+        let (_, event) = self.pair.source.running.as_mut().expect("it runs");
+        let mut event = std::iter::from_fn(|| event.try_recv().ok());
+        !event.any(|it| matches!(it, VolumeEvent::PeerLost { .. }))
             && self.pair.target.ask(VolumeRequest::Close { clean: false }) == Outcome::Done
     }
 
@@ -214,7 +214,7 @@ impl ScriptedPair {
             let call = scope.spawn(|| application.call(step));
             until("the end of a call", || {
                 let has_ended = call.is_finished();
-                self.take_news();
+                self.take_events();
                 has_ended
             });
         });

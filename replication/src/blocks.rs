@@ -12,7 +12,7 @@ mod work;
 
 pub use self::{
     buffer::BlockBuffer,
-    geometry::{BlockDisks, BlockGeometry, DiskShape, REGION_BYTES, mark_of, place_of},
+    geometry::{BlockDisks, BlockGeometry, DiskShape, REGION_BYTES, dirty_region_of, place_of},
     queue::JobQueue,
     request::{
         BLOCK_BYTES, BlockFault, BlockOperation, BlockRequest, DISKS_MAX, DiskExtent, REQUESTS_MAX,

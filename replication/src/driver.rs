@@ -11,7 +11,7 @@ mod source;
 mod target;
 
 use havre_core::{
-    effect::{Outcome, VolumeNews},
+    effect::{Outcome, VolumeEvent},
     ids::OpId,
 };
 pub use roles::{DataPathDriver, DataPathRole, DataPathRoles};
@@ -21,6 +21,6 @@ pub use target::{TargetDriver, TargetDriverState, TargetLink};
 /// What a role has to tell the control loop.
 #[derive(Debug, Clone, Default)]
 pub struct RoleReports {
-    pub events: Vec<VolumeNews>,
+    pub events: Vec<VolumeEvent>,
     pub finished: Vec<(OpId, Outcome)>,
 }

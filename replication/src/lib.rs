@@ -25,6 +25,9 @@
 
 pub mod blocks;
 pub mod driver;
+mod error;
 pub mod files;
 pub mod fs;
 pub mod verify;
+
+pub use error::ReplicationError;

@@ -18,7 +18,7 @@
 //! parallel; POSIX and `flock` locks are its own business.
 //!
 //! A session can be taken over by another process ([`FuseSession::resume`]) that has the
-//! descriptors of [`FuseSession::parts`]: see [`crate::storage::holder`].
+//! descriptors of [`FuseSession::parts`]: see [`crate::storage::descriptor_store`].
 //!
 //! Known differences from the directory beneath: docs/user/differences.md.
 //!

@@ -1,6 +1,5 @@
 //! TODO
 
-pub mod guard;
 pub mod namespace;
 pub mod open_files;
 pub mod priority;
@@ -8,3 +7,4 @@ pub mod probe;
 pub mod script;
 pub mod service;
 pub mod waker;
+pub mod watchdog;

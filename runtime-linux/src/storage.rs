@@ -1,5 +1,5 @@
 //! TODO
 
-pub mod holder;
+pub mod descriptor_store;
 pub mod image;
 pub mod volume;

@@ -1,13 +1,13 @@
 //! Processes: which run, whose they are, when they end. A number is not given to another process
 //! while a handle to its process is open.
 
-pub(crate) mod guard;
 pub(crate) mod job;
 mod line;
 pub(crate) mod manager;
 pub(crate) mod probe;
 pub(crate) mod script;
 pub(crate) mod tools;
+pub(crate) mod watchdog;
 
 use std::{
     ffi::c_void,

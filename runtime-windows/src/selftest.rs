@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 
 use self::report::SelftestReport;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const TICK: Duration = Duration::from_millis(100);
 
 /// The options of `havre selftest`; its help explains each.

@@ -5,13 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 #[track_caller]
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "in vain: {what}");
+        assert!(begun.elapsed() < WAIT_LIMIT, "in vain: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -37,7 +37,7 @@ pub(crate) fn sleeper_line(name: &str) -> String {
 
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let bounded = async { tokio::time::timeout(PATIENCE, work).await.expect("in time") };
+    let bounded = async { tokio::time::timeout(WAIT_LIMIT, work).await.expect("in time") };
     tokio::task::LocalSet::new().block_on(&runtime.expect("a runtime"), bounded)
 }
 
@@ -45,6 +45,6 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
 #[ignore = "the program that other tests start"]
 fn sleeps() {
     if std::env::args().any(|word| word.starts_with("sleeper-")) {
-        std::thread::sleep(PATIENCE * 2);
+        std::thread::sleep(WAIT_LIMIT * 2);
     }
 }

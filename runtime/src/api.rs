@@ -3,12 +3,12 @@
 
 mod about;
 pub mod client;
+pub mod command;
 pub mod configuration;
 pub mod distribution;
 pub mod health;
 pub(crate) mod local;
 mod model;
-pub mod order;
 pub mod port;
 pub mod remote;
 pub mod routes;

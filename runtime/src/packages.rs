@@ -133,6 +133,12 @@ pub enum ModuleError {
     },
 }
 
+/// A module's folder and the text of its `userconfig.xml`.
+pub(crate) struct ModuleText<'a> {
+    pub(crate) dir: &'a Path,
+    pub(crate) text: &'a str,
+}
+
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> ModuleError {
     let path = path.to_owned();
     move |source| ModuleError::Io { path, source }
@@ -212,7 +218,7 @@ impl ModuleFolders {
         for (name, id) in numbered(&self.active_dir())? {
             // Collisions were refused when the module was applied.
             let dir = self.active_dir().join(&name);
-            let module = self.read(&dir, (&name, id), cluster, &NodeOccupancy::default())?;
+            let module = self.read(&dir, &name, id, cluster, &NodeOccupancy::default())?;
             if let Some(other) = modules.insert(id, module) {
                 return Err(ModuleError::IdTaken { id: id.0, name: other.name });
             }
@@ -224,7 +230,7 @@ impl ModuleFolders {
     pub fn active_named(&self, name: &str, cluster: &ClusterConfig) -> Option<InstalledModule> {
         let (_, id) = numbered(&self.active_dir()).ok()?.into_iter().find(|(n, _)| n == name)?;
         let dir = self.active_dir().join(name);
-        self.read(&dir, (name, id), cluster, &NodeOccupancy::default()).ok()
+        self.read(&dir, name, id, cluster, &NodeOccupancy::default()).ok()
     }
 
     /// The installed modules, and whether each is applied as it is.
@@ -255,16 +261,22 @@ impl ModuleFolders {
     fn read_beside(
         &self,
         dir: &Path,
-        (name, id): (&str, ModuleId),
+        name: &str,
+        id: ModuleId,
         others: &Path,
         cluster: &ClusterConfig,
     ) -> Result<InstalledModule, ModuleError> {
-        self.parse_beside((dir, &text_of(&configuration_of(dir))?), (name, id), others, cluster)
+        self.parse_beside(
+            ModuleText { dir, text: &text_of(&configuration_of(dir))? },
+            (name, id),
+            others,
+            cluster,
+        )
     }
 
     fn parse_beside(
         &self,
-        (dir, text): (&Path, &str),
+        ModuleText { dir, text }: ModuleText<'_>,
         (name, id): (&str, ModuleId),
         others: &Path,
         cluster: &ClusterConfig,
@@ -274,7 +286,7 @@ impl ModuleFolders {
             if other != name {
                 // Skip others that are wrong: each is reported when it is applied itself.
                 let dir = others.join(&other);
-                modules.extend(self.read(&dir, (&other, id), cluster, &NodeOccupancy::default()));
+                modules.extend(self.read(&dir, &other, id, cluster, &NodeOccupancy::default()));
             }
         }
         let others = modules.iter().map(|module| OtherModule {
@@ -290,10 +302,10 @@ impl ModuleFolders {
             ..around.neighbours
         };
         let file = configuration_of(dir);
-        let parse = || self.parse((dir, text), (name, id), cluster, &around.neighbours);
-        let mut module = release::parsed((&file, text), parse)
+        let parse = || self.parse(ModuleText { dir, text }, name, id, cluster, &around.neighbours);
+        let mut module = release::parsed(&file, text, parse)
             .map_err(|errors| ConfigErrors(around.relevant(errors.0)))?;
-        module.notices = around.check((&file, text), &module.config, module.notices);
+        module.notices = around.check(&file, text, &module.config, module.notices);
         if module.notices.iter().any(|found| found.severity == Severity::Error) {
             return Err(ConfigErrors(module.notices).into());
         }
@@ -303,24 +315,31 @@ impl ModuleFolders {
     fn read(
         &self,
         dir: &Path,
-        (name, id): (&str, ModuleId),
+        name: &str,
+        id: ModuleId,
         cluster: &ClusterConfig,
         neighbours: &NodeOccupancy<'_>,
     ) -> Result<InstalledModule, ModuleError> {
-        Ok(self.parse((dir, &text_of(&configuration_of(dir))?), (name, id), cluster, neighbours)?)
+        Ok(self.parse(
+            ModuleText { dir, text: &text_of(&configuration_of(dir))? },
+            name,
+            id,
+            cluster,
+            neighbours,
+        )?)
     }
 
     fn parse(
         &self,
-        (dir, text): (&Path, &str),
-        (name, id): (&str, ModuleId),
+        ModuleText { dir, text }: ModuleText<'_>,
+        name: &str,
+        id: ModuleId,
         cluster: &ClusterConfig,
         neighbours: &NodeOccupancy<'_>,
     ) -> Result<InstalledModule, ConfigErrors> {
         let file = configuration_of(dir);
         let environment = environment(&self.state_dir, name);
-        let parsed =
-            config::module::parse_beside(&file, text, (cluster, &environment), neighbours)?;
+        let parsed = config::module::parse_beside(&file, text, cluster, &environment, neighbours)?;
         let (config, notices) = (parsed.value, parsed.notices);
         let signature = config::signature(cluster, &config) ^ SYSTEM_MARK;
         let revision = config::revision(cluster, &config);

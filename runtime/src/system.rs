@@ -1,7 +1,6 @@
 //! TODO
 
 pub mod filter;
-pub mod guard;
 pub mod host;
 pub mod plain;
 pub mod probe;
@@ -9,3 +8,4 @@ pub mod script;
 pub mod storage;
 pub mod store;
 pub mod vip;
+pub mod watchdog;

@@ -20,7 +20,7 @@ use crate::{
     expect::Property,
     fact::Fact,
     net::{HostId, Network, stream::Streams},
-    oracle::{ObservedCluster, Oracle},
+    oracle::{ObservedCluster, Oracle, Violation, ViolationSubject},
     plan::RunPlan,
     run::{RunOptions, RunReport},
     time::SimTime,
@@ -205,7 +205,7 @@ impl<'p> DirectEngine<'p> {
                     self.address_removed(host);
                 }
             }
-            SimulatedEvent::Guard { host, until } => self.guard_acts(host, until),
+            SimulatedEvent::Watchdog { host, until } => self.watchdog_acts(host, until),
             SimulatedEvent::StartIfStopped(host) => self.start_if_stopped(host),
             SimulatedEvent::ChooseIfDiverged => self.choose_if_diverged(),
             SimulatedEvent::FarmClients => self.farm_clients(),
@@ -301,12 +301,12 @@ impl<'p> DirectEngine<'p> {
             MachineInput::VolumeCompleted { op, outcome } => {
                 self.volume_completed(host, op, outcome)
             }
-            MachineInput::VolumeNews(news) => self.volume_news(host, news),
+            MachineInput::VolumeEvent(event) => self.volume_event(host, event),
             MachineInput::Closed { stream } => self.closed(host, stream),
             MachineInput::Probed { op } => self.probed(host, op),
             MachineInput::Watched { checker } => self.watched(host, checker),
-            MachineInput::OrderBy(order) => self.order_by(host, order),
-            MachineInput::Order(order) => self.order(host, order),
+            MachineInput::CommandBy(command) => self.command_by(host, command),
+            MachineInput::Command(command) => self.command(host, command),
             MachineInput::Reinstall => self.reinstall(host),
             MachineInput::Hosted(inbound) => self.inbound(host, inbound),
         }
@@ -322,7 +322,7 @@ impl<'p> DirectEngine<'p> {
 
     /// Reports what happened: the oracle judges it, triggers may fire, the timeline keeps it.
     fn fact(&mut self, fact: Fact) {
-        if let Fact::VolumeOrdered(_, VolumeRequest::Probe(_)) = fact {
+        if let Fact::VolumeCommanded(_, VolumeRequest::Probe(_)) = fact {
             return;
         }
         let mut oracle = self.take_oracle();
@@ -343,9 +343,13 @@ impl<'p> DirectEngine<'p> {
 
     /// An expectation of the plan did not come true.
     fn violated(&mut self, property: Property, text: String) {
+        self.violated_by(None, property, text);
+    }
+
+    fn violated_by(&mut self, subject: Option<ViolationSubject>, property: Property, text: String) {
         let now = self.now;
         if let Some(oracle) = &mut self.oracle {
-            oracle.report(now, property, text);
+            oracle.report(Violation { at: now, property, text, subject });
         }
         if self.options.stop_at_violation {
             self.ended = true;

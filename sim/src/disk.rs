@@ -191,7 +191,7 @@ impl SimDisk {
             ready = ready.max(*busy);
             *busy = ready;
         }
-        if matches!(op, DiskOp::Write(block, _) if block < crate::volume::MARK_LOG) {
+        if matches!(op, DiskOp::Write(block, _) if block < crate::volume::INTENT_LOG) {
             self.data_written_at = now;
         }
         let outcome = self.faults.of(&op).draw(self.chance, number, &op, &mut self.hits);

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use havre_core::status::{Phase, State, WaitReason};
 
-use crate::{net::HostId, plan::Selector};
+use crate::{net::HostId, plan::Selector, syntax::SyntaxError};
 
 /// A property that is judged all the time; [`promise`](Self::promise) says what each means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -141,11 +141,11 @@ impl fmt::Display for Property {
 }
 
 impl FromStr for Property {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = SyntaxError;
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         Self::ALL.into_iter().find(|p| p.name() == text).ok_or_else(|| {
             let names: Vec<&str> = Self::ALL.iter().map(|p| p.name()).collect();
-            format!("unknown property `{text}`; known: {}", names.join(", "))
+            SyntaxError::Unknown { what: "property", word: (*text).to_owned(), known: names }
         })
     }
 }
@@ -162,7 +162,7 @@ pub enum Occurrence {
     /// A write was torn by a power cut.
     TornWrite,
     /// A source went on alone.
-    Solo,
+    Standalone,
     /// A node waited for want of quorum or of up-to-date data.
     Wait,
     /// A detection led to an action.
@@ -179,7 +179,7 @@ impl Occurrence {
         Self::Resync,
         Self::Fencing,
         Self::TornWrite,
-        Self::Solo,
+        Self::Standalone,
         Self::Wait,
         Self::Repair,
         Self::MaxLoop,
@@ -193,7 +193,7 @@ impl Occurrence {
             Self::Resync => "resync",
             Self::Fencing => "fencing",
             Self::TornWrite => "torn-write",
-            Self::Solo => "solo",
+            Self::Standalone => "solo",
             Self::Wait => "wait",
             Self::Repair => "repair",
             Self::MaxLoop => "maxloop",
@@ -203,11 +203,11 @@ impl Occurrence {
 }
 
 impl FromStr for Occurrence {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = SyntaxError;
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         Self::ALL.into_iter().find(|p| p.name() == text).ok_or_else(|| {
             let names: Vec<&str> = Self::ALL.iter().map(|p| p.name()).collect();
-            format!("unknown `sometimes` `{text}`; known: {}", names.join(", "))
+            SyntaxError::Unknown { what: "`sometimes`", word: (*text).to_owned(), known: names }
         })
     }
 }
@@ -261,7 +261,7 @@ pub enum WaitWord {
     NotUpToDate,
     NeverStarted,
     PeerNotReady,
-    HalfCopied,
+    InconsistentCopy,
     FailoverOff,
     NoQuorum,
     LeaseHeld,
@@ -279,7 +279,7 @@ impl WaitWord {
         ("not-up-to-date", Self::NotUpToDate),
         ("never-started", Self::NeverStarted),
         ("peer-not-ready", Self::PeerNotReady),
-        ("half-copied", Self::HalfCopied),
+        ("half-copied", Self::InconsistentCopy),
         ("failover-off", Self::FailoverOff),
         ("no-quorum", Self::NoQuorum),
         ("lease-held", Self::LeaseHeld),
@@ -300,7 +300,7 @@ impl WaitWord {
                 | (Self::NotUpToDate, WaitReason::NotUpToDate)
                 | (Self::NeverStarted, WaitReason::NeverStarted)
                 | (Self::PeerNotReady, WaitReason::PeerNotReady)
-                | (Self::HalfCopied, WaitReason::HalfCopied)
+                | (Self::InconsistentCopy, WaitReason::InconsistentCopy)
                 | (Self::FailoverOff, WaitReason::FailoverOff)
                 | (Self::NoQuorum, WaitReason::NoQuorum)
                 | (Self::LeaseHeld, WaitReason::LeaseHeld(_))
@@ -334,8 +334,8 @@ impl Selector {
 }
 
 impl FromStr for Selector {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = SyntaxError;
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         Ok(match text {
             "a" => Self::Host(HostId::A),
             "b" => Self::Host(HostId::B),
@@ -352,10 +352,10 @@ impl FromStr for Selector {
                 if let Some(node) = farm_node(other) {
                     return Ok(Self::Host(node));
                 }
-                return Err(format!(
+                return Err(SyntaxError::Invalid(format!(
                     "unknown host `{other}`; known: a, b, n3 to n32, w (witness), r (router), \
                      c (client), primary, secondary, sync-target, others, nodes, all"
-                ));
+                )));
             }
         })
     }
@@ -394,8 +394,8 @@ impl fmt::Display for Condition {
 }
 
 impl FromStr for Condition {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = SyntaxError;
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let words: Vec<&str> = text.split_whitespace().collect();
         match words.as_slice() {
             ["primary", "serves"] => return Ok(Self::PrimaryServes),
@@ -419,7 +419,9 @@ impl FromStr for Condition {
             ["connected"] => Ok(Self::Connected(who)),
             ["share", share] => match share.parse() {
                 Ok(share) if share <= 256 => Ok(Self::Share(who, share)),
-                _ => Err(format!("`{share}` is no share; shares are 0 to 256")),
+                _ => {
+                    Err(SyntaxError::Invalid(format!("`{share}` is no share; shares are 0 to 256")))
+                }
             },
             ["never", "stopped"] => Ok(Self::NeverStopped(who)),
             ["waits", word] => WaitWord::NAMES
@@ -428,25 +430,35 @@ impl FromStr for Condition {
                 .map(|(_, word)| Self::Waits(who, *word))
                 .ok_or_else(|| {
                     let names: Vec<&str> = WaitWord::NAMES.iter().map(|(name, _)| *name).collect();
-                    format!("unknown reason `{word}`; known: {}", names.join(", "))
+                    SyntaxError::Unknown { what: "reason", word: (*word).to_owned(), known: names }
                 }),
             [state] => Ok(Self::State(who, state_named(state)?, None)),
             [state, phase] => Ok(Self::State(who, state_named(state)?, Some(phase_named(phase)?))),
-            _ => Err(format!("`{text}` is no condition; see scenarios/README.md")),
+            _ => Err(SyntaxError::Invalid(format!(
+                "`{text}` is no condition; see scenarios/README.md"
+            ))),
         }
     }
 }
 
-fn state_named(text: &str) -> Result<State, String> {
+fn state_named(text: &str) -> Result<State, SyntaxError> {
     [State::Stop, State::Wait, State::Alone, State::Prim, State::Second, State::Up]
         .into_iter()
         .find(|state| state.to_string() == text)
-        .ok_or_else(|| format!("`{text}` is no state; states: STOP WAIT ALONE PRIM SECOND UP"))
+        .ok_or_else(|| {
+            SyntaxError::Invalid(format!(
+                "`{text}` is no state; states: STOP WAIT ALONE PRIM SECOND UP"
+            ))
+        })
 }
 
-fn phase_named(text: &str) -> Result<Phase, String> {
+fn phase_named(text: &str) -> Result<Phase, SyntaxError> {
     [Phase::NotReady, Phase::Transient, Phase::Ready]
         .into_iter()
         .find(|phase| phase.to_string() == text)
-        .ok_or_else(|| format!("`{text}` is no colour; colours: NotReady Transient Ready"))
+        .ok_or_else(|| {
+            SyntaxError::Invalid(format!(
+                "`{text}` is no colour; colours: NotReady Transient Ready"
+            ))
+        })
 }

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use havre_core::{
-    effect::{ModuleOrder, ModuleRecord, ScriptName, VolumeNews, VolumeRequest, WitnessRecord},
+    effect::{ModuleCommand, ModuleRecord, ScriptName, VolumeEvent, VolumeRequest, WitnessRecord},
     event::{Event, EventKind},
 };
 
@@ -46,15 +46,15 @@ pub enum Fact {
     /// The daemon that renewed the address is gone: the kernel removes the address soon.
     AddressExpires(HostId),
     /// An administrator gave an order.
-    Ordered(HostId, ModuleOrder),
+    Commanded(HostId, ModuleCommand),
     /// The order was refused.
     Refused(HostId, String),
     /// A node reported an event.
-    News(HostId, Event),
+    Event(HostId, Event),
     /// A data path was given an order.
-    VolumeOrdered(HostId, VolumeRequest),
+    VolumeCommanded(HostId, VolumeRequest),
     /// A data path reported something to its node.
-    VolumeTold(HostId, VolumeNews),
+    VolumeTold(HostId, VolumeEvent),
     /// A node's record is durable.
     Recorded(HostId, ModuleRecord),
     /// What the checks of a node remember is durable.
@@ -97,10 +97,10 @@ impl Fact {
             Self::Submitted(..) => Trigger::Write,
             Self::Recorded(..) => Trigger::Record,
             Self::ScriptBegan(_, ScriptName::StopPrim, _) => Trigger::StopScript,
-            Self::VolumeOrdered(_, VolumeRequest::Follow { .. }) => Trigger::ResyncStarts,
-            Self::VolumeOrdered(_, VolumeRequest::Solo { .. }) => Trigger::Solo,
-            Self::VolumeTold(_, VolumeNews::CaughtUp { .. }) => Trigger::ResyncEnds,
-            Self::News(_, Event { kind: EventKind::RightLost, .. }) => Trigger::RightLost,
+            Self::VolumeCommanded(_, VolumeRequest::Follow { .. }) => Trigger::ResyncStarts,
+            Self::VolumeCommanded(_, VolumeRequest::Standalone { .. }) => Trigger::Standalone,
+            Self::VolumeTold(_, VolumeEvent::CaughtUp { .. }) => Trigger::ResyncEnds,
+            Self::Event(_, Event { kind: EventKind::LeaseLost, .. }) => Trigger::LeaseLost,
             _ => return None,
         })
     }
@@ -121,10 +121,10 @@ impl Fact {
             | Self::Announced(h)
             | Self::AddressRemoved(h)
             | Self::AddressExpires(h)
-            | Self::Ordered(h, _)
+            | Self::Commanded(h, _)
             | Self::Refused(h, _)
-            | Self::News(h, _)
-            | Self::VolumeOrdered(h, _)
+            | Self::Event(h, _)
+            | Self::VolumeCommanded(h, _)
             | Self::VolumeTold(h, _)
             | Self::Recorded(h, _)
             | Self::ChecksRecorded(h)
@@ -152,7 +152,7 @@ impl Fact {
                 | Self::Read(..)
                 | Self::Taken(..)
                 | Self::Filtered(_)
-                | Self::VolumeTold(_, VolumeNews::Progress(_))
+                | Self::VolumeTold(_, VolumeEvent::Progress(_))
         )
     }
 
@@ -171,9 +171,9 @@ impl Fact {
             | Self::Announced(_)
             | Self::AddressRemoved(_)
             | Self::AddressExpires(_) => "vip",
-            Self::Ordered(..) | Self::Refused(..) => "order",
-            Self::News(..) => "news",
-            Self::VolumeOrdered(..) | Self::VolumeTold(..) => "volume",
+            Self::Commanded(..) | Self::Refused(..) => "order",
+            Self::Event(..) => "news",
+            Self::VolumeCommanded(..) | Self::VolumeTold(..) => "volume",
             Self::Subject(..) => "subject",
             Self::Recorded(..)
             | Self::ChecksRecorded(_)
@@ -211,11 +211,11 @@ impl fmt::Display for Fact {
             Self::Announced(_) => f.write_str("address announced"),
             Self::AddressRemoved(_) => f.write_str("address removed"),
             Self::AddressExpires(_) => f.write_str("address no longer renewed"),
-            Self::Ordered(_, order) => write!(f, "administrator: {order:?}"),
+            Self::Commanded(_, command) => write!(f, "administrator: {command:?}"),
             Self::Refused(_, why) => write!(f, "refused: {why}"),
-            Self::News(_, event) => write!(f, "{:?}", event.kind),
-            Self::VolumeOrdered(_, request) => write!(f, "volume <- {request:?}"),
-            Self::VolumeTold(_, news) => write!(f, "volume -> {news:?}"),
+            Self::Event(_, event) => write!(f, "{:?}", event.kind),
+            Self::VolumeCommanded(_, request) => write!(f, "volume <- {request:?}"),
+            Self::VolumeTold(_, volume_event) => write!(f, "volume -> {volume_event:?}"),
             Self::Recorded(_, record) => write!(
                 f,
                 "durable: {} {:?} peer_in_sync={} was_primary={} started={}",

@@ -13,9 +13,9 @@ mod page;
 mod story;
 
 use crate::{
-    expect::{Condition, Property},
+    expect::Property,
     fact::Fact,
-    oracle::Violation,
+    oracle::{Violation, ViolationSubject},
     plan::{PlanAction, PlanStep},
     scenario::Scenario,
     time::SimTime,
@@ -39,10 +39,13 @@ impl FailedRun<'_> {
     /// last thing that was done to the cluster.
     pub fn line(&self) -> Option<usize> {
         let mut steps = self.steps().rev();
-        let unmet = self.steps().rev().find(|(began, step)| self.is_unmet(*began, step));
+        let unmet = match self.violation.subject {
+            Some(ViolationSubject::Step(index)) => self.scenario.plan.steps.get(index),
+            _ => None,
+        };
         match unmet {
             Some(_) if self.violation.property == Property::WaitsEnd => self.scenario.healed_line,
-            Some((_, step)) => step.line,
+            Some(step) => step.line,
             None => steps.find_map(|(_, step)| step.line.filter(|_| acts(step))),
         }
     }
@@ -71,22 +74,6 @@ impl FailedRun<'_> {
     fn step(&self, fact: &Fact) -> Option<&PlanStep> {
         let Fact::Step { index, .. } = fact else { return None };
         self.scenario.plan.steps.get(*index)
-    }
-
-    /// Whether the violation is that of this step. Several may be waiting at one time, and the next
-    /// begins at the very moment at which one fails.
-    fn is_unmet(&self, began: SimTime, step: &PlanStep) -> bool {
-        let Violation { at, text, .. } = self.violation;
-        let said = |conditions: &[Condition], words: &str| {
-            conditions.iter().any(|condition| text.contains(&format!("`{condition}` {words}")))
-        };
-        match &step.action {
-            PlanAction::Expect { conditions, within, .. } => {
-                began + *within <= *at && said(conditions, &format!("is not true after {within:?}"))
-            }
-            PlanAction::Hold { conditions, .. } => said(conditions, "did not last"),
-            _ => false,
-        }
     }
 }
 

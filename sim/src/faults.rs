@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use havre_core::{config::module::BarrierAcknowledgement, effect::ModuleOrder};
+use havre_core::{config::module::BarrierAcknowledgement, effect::ModuleCommand};
 
 use crate::{
     chance::{Chance, DrawPurpose},
@@ -58,7 +58,7 @@ enum MirrorPlanFault {
     DiskFull,
     DiskErrors,
     Script,
-    Order,
+    Command,
     AtEvent,
 }
 
@@ -78,7 +78,7 @@ const KINDS: [MirrorPlanFault; 17] = [
     MirrorPlanFault::DiskFull,
     MirrorPlanFault::DiskErrors,
     MirrorPlanFault::Script,
-    MirrorPlanFault::Order,
+    MirrorPlanFault::Command,
     MirrorPlanFault::AtEvent,
 ];
 
@@ -192,10 +192,10 @@ pub fn plan_ending(seed: u64, ending: HealingOrder) -> RunPlan {
         strike(&kinds, length_us, gap_us, &setup, &mut draw, &mut steps) + gap_us
     };
     if seed % 16 == REINSTALLS {
-        reinstall::add(seed, &setup, (FIRST_FAULT_US, over), &mut steps);
+        reinstall::add(seed, &setup, FIRST_FAULT_US, over, &mut steps);
     }
     if seed % 16 == REPLACES {
-        disks::add(seed, &setup, (FIRST_FAULT_US, over), &mut steps);
+        disks::add(seed, &setup, FIRST_FAULT_US, over, &mut steps);
     }
     let mut at = last_at(&steps).max(over);
     if ending == HealingOrder::Core {
@@ -446,18 +446,18 @@ fn more_faults(
             let fault = draw.pick(&[ScriptFault::Hang, ScriptFault::Fail]);
             push(now, PlanAction::Script { who: any_node(draw), kind, fault, times: 1 });
         }
-        MirrorPlanFault::Order => {
-            let order = draw.pick(&[
-                ModuleOrder::Start,
-                ModuleOrder::Start,
-                ModuleOrder::Stop,
-                ModuleOrder::Restart,
-                ModuleOrder::StopStart,
-                ModuleOrder::Swap,
-                ModuleOrder::Swap,
-                ModuleOrder::Second { full_resync: false },
+        MirrorPlanFault::Command => {
+            let command = draw.pick(&[
+                ModuleCommand::Start,
+                ModuleCommand::Start,
+                ModuleCommand::Stop,
+                ModuleCommand::Restart,
+                ModuleCommand::StopStart,
+                ModuleCommand::Swap,
+                ModuleCommand::Swap,
+                ModuleCommand::Second { full_resync: false },
             ]);
-            push(now, PlanAction::Order { who: any_node(draw), order });
+            push(now, PlanAction::Command { who: any_node(draw), command });
         }
         _ => {
             // A step that waits for an event is armed by the step before it, which needs a time.
@@ -477,7 +477,7 @@ fn at_event(draw: &mut DrawSequence) -> (When, PlanAction) {
         Trigger::AddressRemoved,
         Trigger::Record,
         Trigger::StopScript,
-        Trigger::Solo,
+        Trigger::Standalone,
         Trigger::Ack,
     ]);
     let delay = Duration::from_micros(draw.between(0, 30_000));

@@ -29,14 +29,14 @@ pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -
             .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
             .unwrap_or_else(|| "a panic without text".to_owned());
         let at = crate::time::SimTime::ZERO;
-        let violation = Violation { at, property: Property::NoPanic, text };
+        let violation = Violation::new(at, Property::NoPanic, text);
         RunReport { violations: vec![violation], seed, ..RunReport::empty() }
     })
 }
 
 /// The judgement of a scenario over all its runs.
 #[derive(Debug, Clone, PartialEq)]
-pub enum ScenarioVerdict {
+pub enum ScenarioResult {
     /// As the file says.
     Passed,
     /// A property that had to hold did not, in this run.
@@ -55,21 +55,21 @@ pub fn sub_seed(base: u64, number: u32) -> u64 {
 }
 
 /// Runs a scenario with `runs` sub-seeds.
-pub fn run_scenario(engine: Engine, scenario: &Scenario, base: u64, runs: u32) -> ScenarioVerdict {
+pub fn run_scenario(engine: Engine, scenario: &Scenario, base: u64, runs: u32) -> ScenarioResult {
     let plan = &scenario.plan;
     let seeds = (0..runs).map(|number| sub_seed(base, number));
     judge(plan, seeds.map(|seed| perform(engine, plan, seed, RunOptions::default())))
 }
 
 /// Judges the runs of a plan together, up to the first violation that the plan does not expect.
-pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> ScenarioVerdict {
+pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> ScenarioResult {
     let mut seen: Vec<Occurrence> = Vec::new();
     let mut violated: Vec<Property> = Vec::new();
     let mut idle: Option<Vec<usize>> = None;
     for report in reports {
         let wrong = report.violations.iter().find(|v| !plan.expect.violated.contains(&v.property));
         if let Some(violation) = wrong {
-            return ScenarioVerdict::Violated { seed: report.seed, violation: violation.clone() };
+            return ScenarioResult::Violated { seed: report.seed, violation: violation.clone() };
         }
         seen.extend(report.seen.iter().filter(|s| !seen.contains(s)).copied().collect::<Vec<_>>());
         violated.extend(report.violated());
@@ -81,18 +81,18 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
         });
     }
     if let Some(missing) = plan.expect.violated.iter().find(|p| !violated.contains(p)) {
-        return ScenarioVerdict::Inconclusive(format!(
+        return ScenarioResult::Inconclusive(format!(
             "no run violates {missing}, as the file expects"
         ));
     }
     if let Some(missing) = plan.expect.sometimes.iter().find(|s| !seen.contains(s)) {
-        return ScenarioVerdict::Inconclusive(format!("`{}` never happened", missing.name()));
+        return ScenarioResult::Inconclusive(format!("`{}` never happened", missing.name()));
     }
     if let Some(step) = idle.unwrap_or_default().first() {
         let step = &plan.steps[*step];
         let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
         let text = crate::scenario::step_text(step);
-        return ScenarioVerdict::Inconclusive(format!("{line}{text} hit nothing"));
+        return ScenarioResult::Inconclusive(format!("{line}{text} hit nothing"));
     }
-    ScenarioVerdict::Passed
+    ScenarioResult::Passed
 }

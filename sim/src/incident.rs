@@ -112,13 +112,13 @@ impl ReplayPrinter<'_> {
                     self.heard(here, input)?;
                 }
             }
-            ReplayEvent::Ordered(orders) => {
-                for order in *orders {
-                    if let Effect::Persist { op, record } = order {
+            ReplayEvent::Commanded(commands) => {
+                for command in *commands {
+                    if let Effect::Persist { op, record } = command {
                         self.records.insert(*op, record.clone());
                     }
                     if inside {
-                        self.either(here, "order", fact_of_order(order), &order)?;
+                        self.either(here, "order", fact_of_command(command), &command)?;
                     }
                 }
             }
@@ -189,11 +189,12 @@ impl ReplayPrinter<'_> {
     fn fact_of(&mut self, input: &NodeInput) -> Option<(Option<ModuleId>, Fact)> {
         Some(match input {
             NodeInput::Booted { .. } => (None, Fact::Started(NODE)),
-            NodeInput::Asked { command: Command::Module { module, order }, .. } => {
-                (Some(*module), Fact::Ordered(NODE, *order))
-            }
-            NodeInput::Volume { module, news } => {
-                (Some(*module), Fact::VolumeTold(NODE, news.clone()))
+            NodeInput::Asked {
+                command: Command::Module { module, command: module_command },
+                ..
+            } => (Some(*module), Fact::Commanded(NODE, *module_command)),
+            NodeInput::Volume { module, event } => {
+                (Some(*module), Fact::VolumeTold(NODE, event.clone()))
             }
             NodeInput::Completed { op, outcome } => match (self.records.remove(op)?, outcome) {
                 (Record::Module { module, record }, Outcome::Done) => {
@@ -210,14 +211,14 @@ impl ReplayPrinter<'_> {
 }
 
 /// The simulator's fact for an order, if there is one.
-fn fact_of_order(order: &Effect) -> Option<(Option<ModuleId>, Fact)> {
-    Some(match order {
-        Effect::Notify(event) => (event.module, Fact::News(NODE, event.clone())),
+fn fact_of_command(command: &Effect) -> Option<(Option<ModuleId>, Fact)> {
+    Some(match command {
+        Effect::Notify(event) => (event.module, Fact::Event(NODE, event.clone())),
         Effect::Volume { module, request, .. } => {
-            (Some(*module), Fact::VolumeOrdered(NODE, request.clone()))
+            (Some(*module), Fact::VolumeCommanded(NODE, request.clone()))
         }
         Effect::Answer { answer: Answer::Refused(why), .. } => {
-            (None, Fact::Refused(NODE, why.clone()))
+            (None, Fact::Refused(NODE, why.clone().to_string()))
         }
         _ => return None,
     })

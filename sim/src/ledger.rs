@@ -1,8 +1,26 @@
 //! What the client wrote, and what of it was acknowledged.
 
-use havre_core::effect::ModuleOrder;
+use havre_core::effect::ModuleCommand;
 
-use crate::{disk::Block, fact::Fact, net::HostId, time::SimTime};
+use crate::{disk::Block, fact::Fact, net::HostId, oracle::ViolationSubject, time::SimTime};
+
+/// What is wrong with the content of a block. A tag is the number of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum WrongContent {
+    #[error("block {block} holds write {tag}, but write {acked} was acknowledged")]
+    Lost { block: u64, tag: u64, acked: u64 },
+    #[error("block {block} holds {tag:#x}, which was never written there")]
+    Invented { block: u64, tag: u64 },
+}
+
+impl WrongContent {
+    pub const fn subject(self) -> Option<ViolationSubject> {
+        match self {
+            Self::Lost { acked, .. } => Some(ViolationSubject::Write(acked)),
+            Self::Invented { .. } => None,
+        }
+    }
+}
 
 /// Writes and acknowledgements of a run. Tags are unique and grow with the order in which the
 /// one client submitted its writes.
@@ -15,7 +33,7 @@ pub struct WriteLedger {
     acked_count: u64,
     last_ack: Option<(SimTime, HostId)>,
     /// An administrator ordered a node to go on with the copy that it has.
-    ordered: [bool; 2],
+    commanded: [bool; 2],
 }
 
 impl WriteLedger {
@@ -26,7 +44,7 @@ impl WriteLedger {
             blocks: vec![u64::MAX],
             acked_count: 0,
             last_ack: None,
-            ordered: [false; 2],
+            commanded: [false; 2],
         }
     }
 
@@ -44,15 +62,17 @@ impl WriteLedger {
                     *acked = (*acked).max(*tag);
                 }
             }
-            Fact::Ordered(host, order) if host.index() < 2 => match order {
-                ModuleOrder::Prim { .. } => self.ordered[host.index()] = true,
-                ModuleOrder::Stop | ModuleOrder::ForceStop => self.ordered[host.index()] = false,
+            Fact::Commanded(host, command) if host.index() < 2 => match command {
+                ModuleCommand::Prim { .. } => self.commanded[host.index()] = true,
+                ModuleCommand::Stop | ModuleCommand::ForceStop => {
+                    self.commanded[host.index()] = false
+                }
                 _ => {}
             },
             // A copy that may lack writes waits for the other node, unless an administrator accepts
             // the loss. After that, no earlier write counts as acknowledged.
             Fact::AppRuns(host)
-                if host.index() < 2 && std::mem::take(&mut self.ordered[host.index()]) =>
+                if host.index() < 2 && std::mem::take(&mut self.commanded[host.index()]) =>
             {
                 self.acked.fill(0);
             }
@@ -86,22 +106,18 @@ impl WriteLedger {
 
     /// What is wrong with this content of a block, if anything: every sector must be the last
     /// acknowledged write of that block or a later one.
-    pub fn judge(&self, block: u64, content: &Block) -> Option<String> {
+    pub fn judge(&self, block: u64, content: &Block) -> Option<WrongContent> {
         self.judge_from(self.acked(block), block, content)
     }
 
     /// The same, for a reader that asked when `acked` was the newest acknowledged write.
-    pub fn judge_from(&self, acked: u64, block: u64, content: &Block) -> Option<String> {
+    pub fn judge_from(&self, acked: u64, block: u64, content: &Block) -> Option<WrongContent> {
         for tag in content.0 {
             if tag < acked {
-                return Some(format!(
-                    "block {block} holds write {tag}, but write {acked} was acknowledged"
-                ));
+                return Some(WrongContent::Lost { block, tag, acked });
             }
             if tag != 0 && self.blocks.get(tag as usize) != Some(&block) {
-                return Some(format!(
-                    "block {block} holds {tag:#x}, which was never written there"
-                ));
+                return Some(WrongContent::Invented { block, tag });
             }
         }
         None

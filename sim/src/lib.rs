@@ -35,6 +35,7 @@ pub mod results;
 pub mod run;
 pub mod scenario;
 pub mod shrink;
+pub mod syntax;
 pub mod time;
 pub mod turmoil;
 pub mod volume;

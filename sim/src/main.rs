@@ -201,6 +201,12 @@ enum SimulatorCommand {
     },
 }
 
+/// Where a fault plan comes from: a scenario file, or else a recipe for seeds.
+struct PlanSource<'a> {
+    file: Option<&'a Path>,
+    recipe: PlanRecipe,
+}
+
 fn main() -> ExitCode {
     // A panic inside a run is caught and reported as a violation: its text is enough.
     std::panic::set_hook(Box::new(|_| {}));
@@ -239,7 +245,7 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
         } => {
             let budget = match budget.as_deref().map(scenario::parse_span).transpose() {
                 Ok(budget) => budget,
-                Err(message) => return usage(&message),
+                Err(error) => return usage(&format!("{error:#}")),
             };
             let recipe = recipe(liveness);
             let limits =
@@ -254,7 +260,13 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
         }
         SimulatorCommand::Replay { seed, scenario, engine, liveness, jsonl, all, .. } => {
             let seed = seed.unwrap_or_default();
-            replay(engine, seed, (scenario.as_deref(), recipe(liveness)), jsonl, all)
+            replay(
+                engine,
+                seed,
+                PlanSource { file: scenario.as_deref(), recipe: recipe(liveness) },
+                jsonl,
+                all,
+            )
         }
         SimulatorCommand::Shrink { seed, engine, liveness, runs } => {
             shrink_seed(engine, &recipe(liveness).plan(seed), seed, runs)
@@ -289,20 +301,20 @@ const fn ending(liveness: bool) -> HealingOrder {
     if liveness { HealingOrder::Core } else { HealingOrder::Heal }
 }
 
-fn read_scenario(path: &Path) -> Result<Scenario, String> {
-    scenario::load(path).map_err(|error| format!("{error:#}"))
+fn read_scenario(path: &Path) -> anyhow::Result<Scenario> {
+    scenario::load(path).map_err(|error| anyhow::anyhow!("{error:#}"))
 }
 
 fn replay(
     engine: Engine,
     seed: u64,
-    (file, recipe): (Option<&Path>, PlanRecipe),
+    PlanSource { file, recipe }: PlanSource<'_>,
     jsonl: bool,
     all: bool,
 ) -> u8 {
     let plan = match file.map(read_scenario).transpose() {
         Ok(scenario) => scenario.map_or_else(|| recipe.plan(seed), |scenario| scenario.plan),
-        Err(message) => return usage(&message),
+        Err(error) => return usage(&format!("{error:#}")),
     };
     let flags = recipe.flags().to_owned();
     let source = file.map_or(flags, |file| format!(" --scenario {}", file.display()));
@@ -385,12 +397,12 @@ fn digest_seeds(engine: Engine, recipe: PlanRecipe, seeds: Range<u64>, renamed: 
 fn digest_scenarios(engine: Engine, paths: &[PathBuf], renamed: &Renamed) -> u8 {
     let files = match scenario_files(paths) {
         Ok(files) => files,
-        Err(message) => return usage(&message),
+        Err(error) => return usage(&format!("{error:#}")),
     };
     for file in files {
         let plan = match read_scenario(&file) {
             Ok(scenario) => scenario.plan,
-            Err(message) => return usage(&message),
+            Err(error) => return usage(&format!("{error:#}")),
         };
         for number in 0..DIGEST_RUNS {
             let name = format!("{} {}", engine.name(), file.display());

@@ -23,6 +23,24 @@ pub struct Violation {
     pub property: Property,
     /// What was seen.
     pub text: String,
+    pub subject: Option<ViolationSubject>,
+}
+
+impl Violation {
+    /// A violation without a subject.
+    pub const fn new(at: SimTime, property: Property, text: String) -> Self {
+        Self { at, property, text, subject: None }
+    }
+}
+
+/// What a violation is about, so that a report can highlight it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ViolationSubject {
+    /// The step with this index, whose condition was not met.
+    Step(usize),
+    /// The acknowledged write with this tag.
+    Write(u64),
+    Client(u32),
 }
 
 /// What invariants may look at besides facts.
@@ -64,7 +82,16 @@ pub struct InvariantContext<'a> {
 
 impl InvariantContext<'_> {
     pub fn violated(&mut self, property: Property, text: String) {
-        self.found.push(Violation { at: self.now, property, text });
+        self.violated_by(None, property, text);
+    }
+
+    pub fn violated_by(
+        &mut self,
+        subject: Option<ViolationSubject>,
+        property: Property,
+        text: String,
+    ) {
+        self.found.push(Violation { at: self.now, property, text, subject });
     }
 }
 
@@ -124,8 +151,8 @@ impl Oracle {
     }
 
     /// Reports a violation that the engine noticed itself.
-    pub fn report(&mut self, at: SimTime, property: Property, text: String) {
-        self.violations.push(Violation { at, property, text });
+    pub fn report(&mut self, violation: Violation) {
+        self.violations.push(violation);
     }
 
     pub fn violations(&self) -> &[Violation] {
@@ -145,15 +172,15 @@ impl Oracle {
                 self.last_primary = Some(*host);
                 moved.then_some(Occurrence::Failover)
             }
-            Fact::VolumeTold(_, havre_core::effect::VolumeNews::CaughtUp { .. }) => {
+            Fact::VolumeTold(_, havre_core::effect::VolumeEvent::CaughtUp { .. }) => {
                 Some(Occurrence::Resync)
             }
-            Fact::VolumeOrdered(_, havre_core::effect::VolumeRequest::Solo { .. }) => {
-                Some(Occurrence::Solo)
+            Fact::VolumeCommanded(_, havre_core::effect::VolumeRequest::Standalone { .. }) => {
+                Some(Occurrence::Standalone)
             }
             Fact::PoweredOff(_, cut) if cut.torn > 0 => Some(Occurrence::TornWrite),
-            Fact::News(_, event) => match event.kind {
-                EventKind::RightLost => Some(Occurrence::Fencing),
+            Fact::Event(_, event) => match event.kind {
+                EventKind::LeaseLost => Some(Occurrence::Fencing),
                 EventKind::Waiting(_) => Some(Occurrence::Wait),
                 EventKind::ActionCalled { by: Actor::Detected(_), .. } => Some(Occurrence::Repair),
                 EventKind::ActionCalled { by: Actor::MaxLoop(_), .. } => Some(Occurrence::MaxLoop),

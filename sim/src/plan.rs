@@ -7,7 +7,7 @@ use std::time::Duration;
 use havre_core::{
     checks_record::MaintenanceSwitch,
     config::module::{BarrierAcknowledgement, ChecksConfig, StartFailure},
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     resource::{ResourceName, ResourceState},
 };
 
@@ -80,13 +80,13 @@ pub struct ClusterSetup {
     pub load: ClientLoad,
     /// What checks the application.
     pub checks: ChecksConfig,
-    pub guard: GuardSetup,
+    pub watchdog: WatchdogSetup,
     /// Present if the module is a farm; settings that concern data have no effect then.
     pub farm: Option<FarmSetup>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GuardSetup {
+pub struct WatchdogSetup {
     /// `maxloop`.
     pub maxloop: u32,
     /// `loop_interval`.
@@ -99,7 +99,7 @@ pub struct GuardSetup {
     pub reboot: bool,
 }
 
-impl Default for GuardSetup {
+impl Default for WatchdogSetup {
     fn default() -> Self {
         Self {
             maxloop: 3,
@@ -215,7 +215,7 @@ impl Default for ClusterSetup {
             script_us: (20_000, 120_000),
             load: ClientLoad::default(),
             checks: ChecksConfig::default(),
-            guard: GuardSetup::default(),
+            watchdog: WatchdogSetup::default(),
             farm: None,
         }
     }
@@ -273,13 +273,13 @@ pub enum Trigger {
     /// A virtual address is removed.
     AddressRemoved,
     /// A node loses the right to run.
-    RightLost,
+    LeaseLost,
     /// A stop script of the primary begins.
     StopScript,
     /// A node makes a record durable.
     Record,
     /// A source goes on without its target.
-    Solo,
+    Standalone,
 }
 
 /// What a step does to a disk.
@@ -454,11 +454,11 @@ pub enum PlanAction {
         to: CheckStep,
     },
     /// A failure detector outside Havre gives an order (`-i`).
-    OrderBy { who: Selector, order: ModuleOrder },
+    CommandBy { who: Selector, command: ModuleCommand },
     /// An administrator sets a resource or switches checks.
     Ask { who: Selector, what: CheckCommand },
     /// An administrator gives an order.
-    Order { who: Selector, order: ModuleOrder },
+    Command { who: Selector, command: ModuleCommand },
     /// A program on the host writes a block, whether the host holds the address or not.
     Write(Selector),
     /// The client begins or stops to work.

@@ -13,11 +13,11 @@ use std::{
 
 use havre_core::{
     effect::{
-        AddressRequest, Answer, Command, Outcome, Record, SavedState, ScriptCall, VolumeNews,
+        AddressRequest, Answer, Command, Outcome, Record, SavedState, ScriptCall, VolumeEvent,
         VolumeRequest, WitnessRecord,
     },
     event::Event,
-    filter::{FilterNews, FilterRequest},
+    filter::{FilterEvent, FilterRequest},
     ids::{CheckerId, Incarnation, OpId},
     node::{Node, NodeConfig},
     probe::Finding,
@@ -68,15 +68,15 @@ pub(crate) enum DaemonRequest {
     /// The machine is to be rebooted.
     Reboot,
     /// Set the deadline of the guard process; `None`: none.
-    Guard(Option<Instant>),
+    Watchdog(Option<Instant>),
     /// The node reported an event.
-    News(Event),
+    Event(Event),
     /// The data path was given an order.
-    Ordered(VolumeRequest),
+    Commanded(VolumeRequest),
     /// The data path serves.
     Serves,
     /// The data path told its node something.
-    Told(VolumeNews),
+    Told(VolumeEvent),
     /// An operation of the data path on the disk.
     Disk { id: u64, op: DiskOp },
     /// The data path answers the application.
@@ -120,7 +120,7 @@ pub(crate) struct DaemonChannels {
     pub(crate) commands: mpsc::UnboundedReceiver<Command>,
     pub(crate) volume: mpsc::UnboundedReceiver<VolumeInput>,
     pub(crate) findings: mpsc::UnboundedReceiver<(CheckerId, Finding)>,
-    pub(crate) filter: mpsc::UnboundedReceiver<FilterNews>,
+    pub(crate) filter: mpsc::UnboundedReceiver<FilterEvent>,
 }
 
 /// Wakes a task at a moment of the machine's clock.
@@ -167,7 +167,7 @@ pub(crate) struct DaemonPort {
     commands: mpsc::UnboundedSender<Command>,
     volume: mpsc::UnboundedSender<VolumeInput>,
     findings: mpsc::UnboundedSender<(CheckerId, Finding)>,
-    filter: mpsc::UnboundedSender<FilterNews>,
+    filter: mpsc::UnboundedSender<FilterEvent>,
     ends: RefCell<Option<DaemonChannels>>,
     node: RefCell<Option<Rc<RefCell<Node>>>>,
 }
@@ -239,7 +239,7 @@ impl DaemonPort {
     }
 
     /// Puts a request on the desk and waits until the machine has carried it out.
-    pub(crate) async fn order(&self, wish: impl FnOnce(OpId) -> DaemonRequest) -> Outcome {
+    pub(crate) async fn perform(&self, wish: impl FnOnce(OpId) -> DaemonRequest) -> Outcome {
         let (op, ended) = self.expect_end();
         self.wish(wish(op));
         ended.await.unwrap_or_else(|_| Outcome::Failed("the machine is gone".into()))
@@ -293,8 +293,8 @@ impl DaemonPort {
         let _ = self.commands.send(command);
     }
 
-    pub(crate) fn filter_news(&self, news: FilterNews) {
-        let _ = self.filter.send(news);
+    pub(crate) fn filter_event(&self, event: FilterEvent) {
+        let _ = self.filter.send(event);
     }
 
     pub(crate) fn volume_input(&self, input: VolumeInput) {

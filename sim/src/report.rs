@@ -41,7 +41,7 @@ pub fn jsonl(report: &RunReport) -> String {
         });
         let _ = writeln!(out, "{value}");
     }
-    for Violation { at, property, text } in &report.violations {
+    for Violation { at, property, text, .. } in &report.violations {
         let value = json!({
             "t_us": at.as_micros(), "ev": "violation", "property": property.name(), "text": text,
         });
@@ -52,7 +52,7 @@ pub fn jsonl(report: &RunReport) -> String {
 
 /// One violation for people.
 pub fn violation_line(violation: &Violation) -> String {
-    let Violation { at, property, text } = violation;
+    let Violation { at, property, text, .. } = violation;
     format!("{:>14}  !! {property}: {text}\n", at.to_string())
 }
 

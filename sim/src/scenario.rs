@@ -20,6 +20,7 @@ use crate::{
         ClusterSetup, Expectations, FarmSetup, PlanAction, PlanStep, Policy, PreferredHost,
         RunPlan, Selector, Start, When,
     },
+    syntax::SyntaxError,
     time::SimTime,
 };
 
@@ -79,7 +80,8 @@ struct RawFile {
     #[serde(default)]
     module: RawModule,
     #[serde(default)]
-    guard: checks::RawGuard,
+    #[serde(rename = "guard")]
+    watchdog: checks::RawGuard,
     #[serde(default)]
     rules: checks::RawRules,
     #[serde(default)]
@@ -243,30 +245,34 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 const PULSE_MIN: Duration = Duration::from_millis(1);
 
 /// A share that must lie between 0 and 1, in millionths.
-fn share(share: f64) -> Result<u32, String> {
+fn share(share: f64) -> Result<u32, SyntaxError> {
     if (0.0..=1.0).contains(&share) {
         return Ok(ppm(share));
     }
-    Err(format!("{share} is no share: write a number from 0 to 1, such as 0.3 for 30 %"))
+    Err(SyntaxError::Invalid(format!(
+        "{share} is no share: write a number from 0 to 1, such as 0.3 for 30 %"
+    )))
 }
 
 fn share_of(given: &Option<Spanned<f64>>) -> Result<u32, SpannedError> {
     let Some(given) = given else { return Ok(0) };
-    share(*given.get_ref()).map_err(|message| (given.span(), message))
+    share(*given.get_ref()).map_err(|message| (given.span(), message.to_string()))
 }
 
-fn parsed<T: std::str::FromStr<Err = String>>(text: &Spanned<String>) -> Result<T, SpannedError> {
-    text.get_ref().parse().map_err(|message| (text.span(), message))
+fn parsed<T: std::str::FromStr<Err = SyntaxError>>(
+    text: &Spanned<String>,
+) -> Result<T, SpannedError> {
+    text.get_ref().parse().map_err(|message: SyntaxError| (text.span(), message.to_string()))
 }
 
 fn span_of(text: &Spanned<String>) -> Result<Duration, SpannedError> {
-    parse_span(text.get_ref()).map_err(|message| (text.span(), message))
+    parse_span(text.get_ref()).map_err(|message| (text.span(), message.to_string()))
 }
 
 fn pair_us(pair: &Spanned<[String; 2]>) -> Result<(u64, u64), SpannedError> {
     let [low, high] = pair.get_ref();
     let at = |text: &str| {
-        parse_span(text).map(crate::time::micros).map_err(|message| (pair.span(), message))
+        parse_span(text).map(crate::time::micros).map_err(|error| (pair.span(), error.to_string()))
     };
     let (low, high) = (at(low)?, at(high)?);
     if low > high {
@@ -300,7 +306,7 @@ impl RawFile {
         let mut steps = first_steps(setup.start);
         for raw in &self.timeline {
             let line = line_of(raw.span().start);
-            let step = step::read(raw.get_ref(), line).map_err(|m| (raw.span(), m))?;
+            let step = step::read(raw.get_ref(), line).map_err(|m| (raw.span(), m.to_string()))?;
             steps.push(step);
         }
         let expect = self.expectations()?;
@@ -324,7 +330,7 @@ impl RawFile {
     fn setup(&self) -> Result<ClusterSetup, SpannedError> {
         let mut setup = ClusterSetup::default();
         self.module.fill(&mut setup)?;
-        setup.guard = self.guard.read()?;
+        setup.watchdog = self.watchdog.read()?;
         setup.checks = checks::read(&self.check, &self.rules)?;
         if let Some(farm) = &self.farm {
             setup.farm = Some(farm.setup()?);
@@ -488,7 +494,7 @@ pub fn first_steps(start: Start) -> Vec<PlanStep> {
 /// The steps that form a pair of two fresh nodes.
 pub fn pair_steps() -> Vec<PlanStep> {
     use havre_core::{
-        effect::ModuleOrder,
+        effect::ModuleCommand,
         status::{Phase, State},
     };
     let (a, b) = (Selector::Host(HostId::A), Selector::Host(HostId::B));
@@ -500,16 +506,16 @@ pub fn pair_steps() -> Vec<PlanStep> {
             property: Property::Expected,
         })
     };
-    let prim = ModuleOrder::Prim { full_resync: false, force: false };
+    let prim = ModuleCommand::Prim { full_resync: false, force: false };
     let first = PlanStep {
         when: When::At(SimTime::from_millis(500)),
-        action: PlanAction::Order { who: a, order: prim },
+        action: PlanAction::Command { who: a, command: prim },
         line: None,
     };
     vec![
         first,
         expect(Condition::State(a, State::Alone, Some(Phase::Ready)), 30),
-        then(PlanAction::Order { who: b, order: ModuleOrder::Start }),
+        then(PlanAction::Command { who: b, command: ModuleCommand::Start }),
         // A resync that heavy load outruns on a lossy network takes half a minute to throttle it.
         expect(Condition::InSync, 120),
     ]
@@ -518,14 +524,14 @@ pub fn pair_steps() -> Vec<PlanStep> {
 /// The steps that form a farm of fresh nodes.
 pub fn farm_steps() -> Vec<PlanStep> {
     use havre_core::{
-        effect::ModuleOrder,
+        effect::ModuleCommand,
         status::{Phase, State},
     };
     let who = Selector::Nodes;
     let up = Condition::State(who, State::Up, Some(Phase::Ready));
     let first = PlanStep {
         when: When::At(SimTime::from_millis(500)),
-        action: PlanAction::Order { who, order: ModuleOrder::Start },
+        action: PlanAction::Command { who, command: ModuleCommand::Start },
         line: None,
     };
     let expect = PlanAction::Expect {

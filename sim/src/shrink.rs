@@ -118,7 +118,8 @@ mod tests {
     fn every_fault_of_a_farm_can_be_dropped() {
         let property = Property::NoPanic;
         let run = |_: &RunPlan, _| {
-            let violation = Violation { at: SimTime::ZERO, property, text: String::new() };
+            let violation =
+                Violation { at: SimTime::ZERO, property, text: String::new(), subject: None };
             RunReport { violations: vec![violation], ..RunReport::empty() }
         };
         let plan = shrink(&crate::faults::farm::plan(2), property, 1_000, &run).plan;

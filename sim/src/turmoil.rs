@@ -54,6 +54,18 @@ const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 /// The port with which a host starts next.
 type PortSlot = Rc<RefCell<Option<Rc<DaemonPort>>>>;
 
+/// Where a turmoil host takes its port from, and whether the host exists yet.
+struct HostSlot<'a> {
+    cradle: &'a PortSlot,
+    born: &'a mut bool,
+}
+
+/// The host that changes, and all hosts that run a daemon.
+struct ChangedHost<'a> {
+    host: HostId,
+    daemons: &'a [HostId],
+}
+
 /// Performs `plan`; `seed` decides delays, losses and every other random draw.
 pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
     let tick = Duration::from_millis(if plan.ends <= FINE_MAX { 1 } else { 10 });
@@ -78,7 +90,13 @@ pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
         stage.advance(now);
         for (host, change) in stage.changes() {
             let (cradle, born) = (&cradles[host.index()], &mut born[host.index()]);
-            change_host(&mut sim, (cradle, born), (host, &daemons), change, &mut clones);
+            change_host(
+                &mut sim,
+                HostSlot { cradle, born },
+                ChangedHost { host, daemons: &daemons },
+                change,
+                &mut clones,
+            );
         }
         match catch_unwind(AssertUnwindSafe(|| sim.step())) {
             Ok(Ok(_)) => stage.read_desks(),
@@ -92,8 +110,8 @@ pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
 
 fn change_host(
     sim: &mut Sim<'_>,
-    (cradle, born): (&PortSlot, &mut bool),
-    (host, daemons): (HostId, &[HostId]),
+    HostSlot { cradle, born }: HostSlot<'_>,
+    ChangedHost { host, daemons }: ChangedHost<'_>,
     change: HostChange,
     clones: &mut u8,
 ) {

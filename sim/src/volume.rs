@@ -9,7 +9,7 @@
 //! volume is dropped; operations on one block do not overtake each other.
 
 use havre_core::{
-    effect::{Outcome, StorageProbe, VolumeNews, VolumeRequest},
+    effect::{Outcome, StorageProbe, VolumeEvent, VolumeRequest},
     ids::OpId,
     machine::Out,
     replication::{
@@ -39,7 +39,7 @@ mod vocabulary;
 
 pub use frame::VolumeFrame;
 use host::SimulatedHost;
-pub use image::MARK_LOG;
+pub use image::INTENT_LOG;
 use image::{ImageReport, SimulatedImage};
 pub use vocabulary::*;
 
@@ -79,9 +79,9 @@ impl DataPathDriver for SimVolume {
         self.actions.push(VolumeAction::Completed { op, outcome });
     }
 
-    fn report(&mut self, event: VolumeNews) {
+    fn report(&mut self, event: VolumeEvent) {
         self.take_actions();
-        self.actions.push(VolumeAction::News(event));
+        self.actions.push(VolumeAction::Event(event));
     }
 }
 
@@ -253,7 +253,8 @@ impl SimVolume {
                     syncs_prove: !self.image.distrusts_cache,
                     ..SourceConfig::new(module, signature, rfs, bytes)
                 };
-                let (intent, rng) = (Intent::recovered(host.disk.marks()), self.rng.next_u64());
+                let (intent, rng) =
+                    (Intent::recovered(host.disk.dirty_regions()), self.rng.next_u64());
                 let mut machine = ReplicationSource::new(config, generation, intent, Rng::new(rng));
                 machine.hold_barriers(held);
                 DataPathRole::Source(Box::new(BlockSource::new(machine, host, jobs, now)))

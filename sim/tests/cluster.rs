@@ -178,7 +178,7 @@ impl TestCluster {
             let host = fact.host().map_or("", HostId::name);
             format!("{at} {host} {fact}\n")
         });
-        format!("{}: {}\n{}", self.about, self.picture(), lines.collect::<String>())
+        format!("{}: {}\n{}", self.about, self.cluster_status(), lines.collect::<String>())
     }
 
     pub(crate) fn is(&self, condition: &str) -> bool {
@@ -211,24 +211,24 @@ impl TestCluster {
     }
 
     /// How often a script was started on a host since `mark`.
-    pub(crate) fn scripts(&self, mark: usize, host: HostId, name: ScriptName) -> usize {
+    pub(crate) fn scripts(&self, dirty_region: usize, host: HostId, name: ScriptName) -> usize {
         let began =
             |fact: &Fact| matches!(fact, Fact::ScriptBegan(h, n, _) if (*h, *n) == (host, name));
-        self.timeline()[mark..].iter().filter(|(_, fact)| began(fact)).count()
+        self.timeline()[dirty_region..].iter().filter(|(_, fact)| began(fact)).count()
     }
 
     /// What a node has told of itself since `mark`.
-    pub(crate) fn news(&self, mark: usize, host: HostId) -> Vec<&EventKind> {
-        let told = self.timeline()[mark..].iter().filter_map(|(_, fact)| match fact {
-            Fact::News(of, event) if *of == host => Some(&event.kind),
+    pub(crate) fn event(&self, dirty_region: usize, host: HostId) -> Vec<&EventKind> {
+        let told = self.timeline()[dirty_region..].iter().filter_map(|(_, fact)| match fact {
+            Fact::Event(of, event) if *of == host => Some(&event.kind),
             _ => None,
         });
         told.filter(|kind| !matches!(kind, EventKind::RemoteChanged { .. })).collect()
     }
 
     /// What was refused since `mark`, and why.
-    pub(crate) fn refusals(&self, mark: usize) -> Vec<&str> {
-        let refused = self.timeline()[mark..].iter().filter_map(|(_, fact)| match fact {
+    pub(crate) fn refusals(&self, dirty_region: usize) -> Vec<&str> {
+        let refused = self.timeline()[dirty_region..].iter().filter_map(|(_, fact)| match fact {
             Fact::Refused(_, why) => Some(why.as_str()),
             _ => None,
         });

@@ -10,7 +10,7 @@ use std::path::Path;
 use havre_core::mutant::{self, Mutant};
 use havre_sim::{
     faults::{ClusterKind, PlanRecipe},
-    fuzz::{self, ScenarioVerdict, run_scenario},
+    fuzz::{self, ScenarioResult, run_scenario},
     run::{Engine, RunOptions, RunReport},
     scenario::Scenario,
 };
@@ -27,7 +27,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::NoBootHold, 1_173),
     (Mutant::WitnessGrantsBeforeDurable, 1_215),
     (Mutant::WitnessForgetsLeases, 1_040),
-    (Mutant::SoloBeforeCommit, 1_035),
+    (Mutant::StandaloneBeforeCommit, 1_035),
     (Mutant::OutdatedMayPromote, 1_518),
     (Mutant::ConsentBeforeDurable, 1_518),
     (Mutant::MemoryCountsAsDisk, 1_009),
@@ -36,15 +36,15 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::FenceKeepsAddress, 1_028),
     (Mutant::BackingCountsFromHearing, 1_042),
     (Mutant::HealNotAnnounced, 1_003),
-    (Mutant::MarkNotAwaited, 1_144),
-    (Mutant::ClearMarksEarly, 1_002),
+    (Mutant::IntentNotAwaited, 1_144),
+    (Mutant::ClearDirtyRegionsEarly, 1_002),
     (Mutant::AckBeforeReceipt, 1_003),
-    (Mutant::EnlistBeforeFinalPass, 1_000),
+    (Mutant::InSyncBeforeFinalPass, 1_000),
     (Mutant::FenceIgnored, 1_028),
     (Mutant::CaughtUpTooEarly, 1_008),
     (Mutant::PromoteWithoutDrain, 1_080),
-    (Mutant::TargetMarksIgnored, 1_010),
-    (Mutant::VerdictTrustsHalfCopy, 1_001),
+    (Mutant::TargetDirtyRegionsIgnored, 1_010),
+    (Mutant::VerdictTrustsInconsistentCopy, 1_001),
     (Mutant::FarmTakesBeforeRelease, 1_000),
     (Mutant::FarmForgetsHolders, 1_000),
     (Mutant::FarmNeverExpires, 1_000),
@@ -55,7 +55,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// Bugs that need checkers or one lasting fault, unlike random plans, and a scenario for each.
 const BY_SCENARIO: [(Mutant, &str); 22] = [
-    (Mutant::CompleteBarrierWhileOrphaned, "quorum/commits-wait-for-the-witness"),
+    (Mutant::CompleteBarrierWhilePeerLost, "quorum/commits-wait-for-the-witness"),
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
     (Mutant::PromoteBeforeSettled, "sick/power-cut-in-a-slow-takeover"),
     (Mutant::NewestRunWins, "clones/clone-of-the-primary"),
@@ -71,8 +71,8 @@ const BY_SCENARIO: [(Mutant, &str); 22] = [
     (Mutant::NoFailback, "sick/failed-start-goes-back"),
     (Mutant::GenerationBegunEarly, "sick/disk-fails-during-the-start"),
     (Mutant::BarrierBeforeGeneration, "sick/disk-fails-after-a-commit-during-the-start"),
-    (Mutant::SourceMarksForgotten, "sick/both-lose-power-after-a-young-snapshot"),
-    (Mutant::RecentMarksCleared, "regressions/0020-checkpoint-after-a-snapshot"),
+    (Mutant::SourceDirtyRegionsForgotten, "sick/both-lose-power-after-a-young-snapshot"),
+    (Mutant::RecentDirtyRegionsCleared, "regressions/0020-checkpoint-after-a-snapshot"),
     (Mutant::FullDiskNotNoticed, "sick/disk-of-an-idle-secondary-is-full"),
     (Mutant::ResumesUnfinishedScripts, "regressions/0023-daemon-killed-during-the-scripts"),
     (Mutant::FailedStopForgotten, "sick/failed-stop-is-repeated"),
@@ -120,12 +120,12 @@ fn some_planted_bugs_are_found_by_their_scenarios() {
         let scenario = Scenario::parse(name, &source).unwrap_or_else(|error| panic!("{error}"));
         let engine = if name.starts_with("clones/") { Engine::Turmoil } else { Engine::Direct };
         let clean = run_scenario(engine, &scenario, 1, scenario.runs);
-        assert!(matches!(clean, ScenarioVerdict::Passed), "{name} without a bug: {clean:?}");
+        assert!(matches!(clean, ScenarioResult::Passed), "{name} without a bug: {clean:?}");
         mutant::select(Some(mutant));
         let verdict = run_scenario(engine, &scenario, 1, scenario.runs);
         mutant::select(None);
         assert!(
-            matches!(verdict, ScenarioVerdict::Violated { .. }),
+            matches!(verdict, ScenarioResult::Violated { .. }),
             "{} is not found by {name}: {verdict:?}",
             mutant.name()
         );

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use havre_core::{
-    effect::{Command, ModuleOrder, NodeInput, ScriptName},
+    effect::{Command, ModuleCommand, NodeInput, ScriptName},
     event::EventKind,
     ids::NodeId,
     members::{MemberSet, MemberSlot},
@@ -205,12 +205,12 @@ fn a_drained_node_keeps_its_connections_until_the_last_has_ended() {
 fn no_client_is_taken_twice_while_who_shares_changes_faster_than_messages_travel() {
     let weather = LinkConditions { reorder_ppm: 250_000, ..LinkConditions::default() };
     let mut w = up(ClusterSetup { weather, ..farm(4) });
-    let drain = |order| Command::Module { module: MODULE, order };
+    let drain = |command| Command::Module { module: MODULE, command };
     for round in 0..25 {
         for _ in 0..3 {
-            w.ask(D, drain(ModuleOrder::Drain { stop: false }));
+            w.ask(D, drain(ModuleCommand::Drain { stop: false }));
             w.run_ms(1 + round % 13);
-            w.ask(D, drain(ModuleOrder::Undrain));
+            w.ask(D, drain(ModuleCommand::Undrain));
             w.run_ms(1 + round % 11);
         }
         w.run_ms(200);
@@ -281,7 +281,7 @@ fn a_node_with_another_configuration_waits_and_is_never_counted() {
     assert!(matches!(wait, Some(WaitReason::ConfigurationDiffers { .. })), "{wait:?}");
     assert_eq!(status(&w, A).members[1].standing, MemberStanding::OtherConfiguration);
     let said = |kind: &&EventKind| matches!(kind, EventKind::MemberRefused { .. });
-    assert!(w.news(0, A).iter().any(said), "{}", w.story());
+    assert!(w.event(0, A).iter().any(said), "{}", w.story());
     // Alone again, it may serve; and when they meet as equals in rank, the higher one yields.
     w.play(
         r#"
@@ -337,13 +337,13 @@ fn scriptcontrol_opens_the_traffic_before_the_start_script() {
         expect = "a UP Ready, a share 256", within = "2s"
         "#,
     );
-    let news = w.news(0, A);
+    let event = w.event(0, A);
     let opens = |kind: &&EventKind| matches!(kind, EventKind::TrafficChanged { open: true });
     let starts = |kind: &&EventKind| match kind {
         EventKind::ScriptEnded { script, .. } => script.contains("start_both"),
         _ => false,
     };
-    let (opens, starts) = (news.iter().position(opens), news.iter().position(starts));
+    let (opens, starts) = (event.iter().position(opens), event.iter().position(starts));
     assert!(opens.is_some() && opens < starts, "{}", w.story());
 }
 
@@ -364,7 +364,7 @@ fn powers_decide_and_deputies_wait() {
 }
 
 /// Datagrams that nobody can read reach each of these nodes in the name of a member.
-fn hears_strangers(w: &mut TestCluster, ms: u64, pairs: &[(HostId, u16)]) {
+fn hears_outsiders(w: &mut TestCluster, ms: u64, pairs: &[(HostId, u16)]) {
     for (host, from) in pairs {
         w.tell(*host, NodeInput::OtherKey { from: NodeId(*from) });
     }
@@ -378,11 +378,11 @@ fn of_two_sides_with_different_keys_only_one_serves() {
     w.play("cut = 'n3 | nodes'");
     let all = [(A, 2), (B, 2), (C, 0), (C, 1)];
     for _ in 0..30 {
-        hears_strangers(&mut w, 100, &all);
+        hears_outsiders(&mut w, 100, &all);
     }
     w.play("order = 'nodes', do = 'start'");
     for _ in 0..60 {
-        hears_strangers(&mut w, 100, &all);
+        hears_outsiders(&mut w, 100, &all);
         assert!(!(w.is("n3 UP") && (w.is("a UP") || w.is("b UP"))), "both sides serve");
     }
     assert!(w.is("a share 128") && w.is("b share 128"), "{}", w.story());
@@ -391,7 +391,7 @@ fn of_two_sides_with_different_keys_only_one_serves() {
     // Without the others' datagrams it begins; from then on nothing that proves nothing stops it.
     w.play("power_cut = 'b'\n after = '4s', expect = 'n3 share 256'");
     for _ in 0..20 {
-        hears_strangers(&mut w, 100, &[(A, 2), (C, 0)]);
+        hears_outsiders(&mut w, 100, &[(A, 2), (C, 0)]);
     }
     assert!(w.is("a share 256") && w.is("n3 share 256"), "{}", w.story());
 }
@@ -403,13 +403,13 @@ fn datagrams_without_a_key_stop_no_farm() {
     let before = shares(&w);
     for _ in 0..400 {
         let all = [(A, 1), (A, 2), (B, 0), (B, 2), (C, 0), (C, 1)];
-        hears_strangers(&mut w, 10, &all);
+        hears_outsiders(&mut w, 10, &all);
     }
     assert_eq!(shares(&w), before);
     // In the name of members that are dead, the first of the farm among them.
     w.play("power_cut = 'a'\n power_cut = 'b'");
     for _ in 0..400 {
-        hears_strangers(&mut w, 10, &[(C, 0), (C, 1)]);
+        hears_outsiders(&mut w, 10, &[(C, 0), (C, 1)]);
     }
     assert!(w.is("n3 share 256"), "{}", w.story());
     assert_eq!(w.scripts(0, C, ScriptName::StopBoth), 0);

@@ -50,7 +50,7 @@ fn each_planted_bug_is_found_by_a_script_or_a_seed() {
 
 #[test]
 fn no_single_operation_lets_the_copies_differ() {
-    assert!(searched(|search| search.enumerate(1, (0, 1))).runs > 2_000);
+    assert!(searched(|search| search.enumerate(1, 0, 1)).runs > 2_000);
 }
 
 #[test]

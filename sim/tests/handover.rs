@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use havre_core::{
-    effect::{Command, ModuleOrder, NodeInput, ScriptName, VolumeNews, VolumeRequest},
+    effect::{Command, ModuleCommand, NodeInput, ScriptName, VolumeEvent, VolumeRequest},
     event::EventKind,
     replication::source::SourceMode,
     status::State,
@@ -26,18 +26,18 @@ fn unhurried(policy: Policy, script_ms: u64) -> ClusterSetup {
 #[test]
 fn the_next_primary_waits_until_the_last_one_has_handed_over_what_was_written() {
     for policy in POLICIES {
-        for order in ["swap", "stop", "stopstart"] {
+        for command in ["swap", "stop", "stopstart"] {
             let mut w = TestCluster::pair(mirror(policy));
-            let mark = w.mark();
-            w.play(&format!("order = 'a', do = '{order}'"));
+            let dirty_region = w.mark();
+            w.play(&format!("order = 'a', do = '{command}'"));
             let serves = |(_, fact): &(_, Fact)| {
-                matches!(fact, Fact::VolumeOrdered(B, VolumeRequest::Serve { .. }))
+                matches!(fact, Fact::VolumeCommanded(B, VolumeRequest::Serve { .. }))
             };
-            while !w.timeline()[mark..].iter().any(serves) {
+            while !w.timeline()[dirty_region..].iter().any(serves) {
                 w.step();
             }
             let hands_over = matches!(w.data_path(A), Some(VolumeRole::Source(_)));
-            assert!(!hands_over, "{order}: {}", w.story());
+            assert!(!hands_over, "{command}: {}", w.story());
             w.run_ms(1_000);
             assert!(matches!(w.status(B).state, State::Alone | State::Prim), "{}", w.story());
         }
@@ -84,7 +84,7 @@ fn a_primary_that_stops_goes_on_alone_if_its_secondary_left_and_scripts_wait() {
         let role = w.data_path(A);
         assert_eq!(
             role,
-            Some(VolumeRole::Source(SourceMode::Solo)),
+            Some(VolumeRole::Source(SourceMode::Standalone)),
             "its barriers wait for nobody"
         );
         w.play("expect = 'a STOP NotReady', within = '10s'");
@@ -95,26 +95,31 @@ fn a_primary_that_stops_goes_on_alone_if_its_secondary_left_and_scripts_wait() {
 fn two_nodes_that_are_stopped_together_end_equal_and_start_nothing() {
     for policy in POLICIES {
         for (first, second, pause_ms) in [(A, B, 0), (A, B, 20), (B, A, 0), (B, A, 20)] {
-            for order in [ModuleOrder::Stop, ModuleOrder::Shutdown] {
+            for module_command in [ModuleCommand::Stop, ModuleCommand::Shutdown] {
                 // The application ends only when its last writes are on both disks.
                 let mut w = TestCluster::pair(unhurried(policy, 2_000));
-                let mark = w.mark();
-                let command = Command::Module { module: MODULE, order };
+                let dirty_region = w.mark();
+                let command = Command::Module { module: MODULE, command: module_command };
                 w.ask(first, command.clone());
                 w.run_ms(pause_ms);
                 w.ask(second, command);
                 w.run_ms(1_900);
-                let alone = w.data_path(A) == Some(VolumeRole::Source(SourceMode::Solo));
+                let alone = w.data_path(A) == Some(VolumeRole::Source(SourceMode::Standalone));
                 assert!(w.status(B).state == State::Second && !alone, "{}", w.story());
                 w.play(
                     "expect = 'nodes STOP NotReady', within = '10s'\n after = '20s', load = 'off'",
                 );
                 for host in [A, B] {
                     assert!(w.status(host).lineage.peer_in_sync, "both copies are equal");
-                    assert_eq!(w.scripts(mark, host, ScriptName::StartPrim), 0, "{}", w.story());
+                    assert_eq!(
+                        w.scripts(dirty_region, host, ScriptName::StartPrim),
+                        0,
+                        "{}",
+                        w.story()
+                    );
                     let lost =
                         |kind: &&EventKind| matches!(kind, EventKind::ReplicationLost { .. });
-                    assert!(!w.news(mark, host).iter().any(lost), "{}", w.story());
+                    assert!(!w.event(dirty_region, host).iter().any(lost), "{}", w.story());
                 }
             }
         }
@@ -159,8 +164,8 @@ fn a_node_that_is_told_to_follow_waits_for_its_primary() {
 #[test]
 fn the_state_says_why_a_module_was_stopped() {
     let mut w = TestCluster::pair(mirror(Policy::None));
-    let (order, detector) = (ModuleOrder::Stop, "start_prim".to_owned());
-    w.ask(A, Command::ModuleBy { module: MODULE, order, detector });
+    let (command, detector) = (ModuleCommand::Stop, "start_prim".to_owned());
+    w.ask(A, Command::ModuleBy { module: MODULE, command, detector });
     w.play("expect = 'a STOP NotReady', within = '2s'\n order = 'b', do = 'stop'");
     assert_eq!(w.status(A).reason.to_string(), "stopped by start_prim");
     w.play("expect = 'b STOP NotReady', within = '2s'");
@@ -169,11 +174,11 @@ fn the_state_says_why_a_module_was_stopped() {
 
 #[test]
 fn a_module_that_cleans_up_or_resumes_can_be_stopped() {
-    for order in ["stop", "forcestop"] {
+    for command in ["stop", "forcestop"] {
         under_every_policy(&format!(
             r#"
             crash = "a", back_after = "200ms"
-            after = "200ms", order = "a", do = "{order}"
+            after = "200ms", order = "a", do = "{command}"
             expect = "a STOP NotReady", within = "4s"
             "#
         ));
@@ -185,8 +190,8 @@ fn a_secondary_lost_during_a_swap_is_not_lost_again_after_the_swap_back() {
     for policy in POLICIES {
         let mut w = TestCluster::pair(mirror(policy));
         w.play("order = 'a', do = 'swap'");
-        let news = VolumeNews::PeerLost { reason: "connection closed".into() };
-        w.tell(A, NodeInput::Volume { module: MODULE, news });
+        let event = VolumeEvent::PeerLost { reason: "connection closed".into() };
+        w.tell(A, NodeInput::Volume { module: MODULE, event });
         w.play(
             r#"
             expect = "b PRIM Ready", within = "1s"
@@ -194,19 +199,27 @@ fn a_secondary_lost_during_a_swap_is_not_lost_again_after_the_swap_back() {
             expect = "a PRIM Ready", within = "1s"
             "#,
         );
-        let mark = w.mark();
+        let dirty_region = w.mark();
         w.run_ms(3_000);
         let lost = |kind: &&EventKind| matches!(kind, EventKind::ReplicationLost { .. });
-        assert!(![A, B].iter().any(|host| w.news(mark, *host).iter().any(lost)), "{}", w.story());
+        assert!(
+            ![A, B].iter().any(|host| w.event(dirty_region, *host).iter().any(lost)),
+            "{}",
+            w.story()
+        );
     }
 }
 
 #[test]
 fn a_shutdown_during_the_start_of_a_switchover_gives_the_role_back() {
     let mut w = TestCluster::pair(unhurried(Policy::Lease, 1_000));
-    let mark = w.mark();
+    let dirty_region = w.mark();
     w.play("order = 'a', do = 'swap'");
-    assert!(w.until(Duration::from_secs(10), |w| w.scripts(mark, B, ScriptName::StartPrim) > 0));
-    w.ask(B, Command::Module { module: MODULE, order: ModuleOrder::Shutdown });
+    assert!(w.until(Duration::from_secs(10), |w| w.scripts(
+        dirty_region,
+        B,
+        ScriptName::StartPrim
+    ) > 0));
+    w.ask(B, Command::Module { module: MODULE, command: ModuleCommand::Shutdown });
     w.play("after = '1s', expect = 'a ALONE Ready, b STOP', within = '30s'");
 }

@@ -9,7 +9,7 @@ use std::{
 
 use havre_core::{
     config::{cluster, module},
-    effect::{self, Effect, ModuleOrder, NodeInput, Outcome, SavedState},
+    effect::{self, Effect, ModuleCommand, NodeInput, Outcome, SavedState},
     ids::{Incarnation, ModuleId, NodeId, RequestId},
     machine::{Machine, Out},
     module::ModuleSetup,
@@ -35,8 +35,8 @@ fn record(dir: &Path) {
     let config = NodeConfig { cluster, node: NodeId(0), modules };
     let mut node = Node::new(config, Rng::new(5));
     let mut journal = InputJournal::begin(dir).expect("begins");
-    let order = ModuleOrder::Prim { full_resync: false, force: false };
-    let command = effect::Command::Module { module: ModuleId(1), order };
+    let module_command = ModuleCommand::Prim { full_resync: false, force: false };
+    let command = effect::Command::Module { module: ModuleId(1), command: module_command };
     let mut inputs = vec![
         NodeInput::Asked { request: RequestId(1), command },
         NodeInput::Booted { incarnation: Incarnation(9), saved: SavedState::default() },
@@ -55,12 +55,12 @@ fn record(dir: &Path) {
             Some(input) => node.handle(now, input, &mut out),
             None => node.handle_timeout(now, &mut out),
         }
-        journal.ordered(out.as_slice());
-        for order in out.drain() {
+        journal.commanded(out.as_slice());
+        for module_command in out.drain() {
             let (Effect::Persist { op, .. }
             | Effect::Volume { op, .. }
             | Effect::KillScripts { op, .. }
-            | Effect::Address { op, .. }) = order
+            | Effect::Address { op, .. }) = module_command
             else {
                 continue;
             };

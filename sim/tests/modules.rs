@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use havre_core::{
     config::module::ModuleConfig,
-    effect::{Command, ModuleOrder},
+    effect::{Command, ModuleCommand},
     event::EventKind,
     ids::ModuleId,
     module::ModuleSetup,
@@ -48,7 +48,7 @@ fn a_module_joins_and_leaves_nodes_whose_other_module_runs_on() {
     // Slower and faster heartbeats than those that are sent already.
     for pulse_ms in [20, 1_000] {
         let mut w = TestCluster::pair(mirror(Policy::None));
-        let mark = w.mark();
+        let dirty_region = w.mark();
         for host in [A, B] {
             let setup = plain(&w, pulse_ms);
             w.install(host, SECOND, setup);
@@ -57,26 +57,30 @@ fn a_module_joins_and_leaves_nodes_whose_other_module_runs_on() {
         }
         let setup = plain(&w, pulse_ms);
         w.install(B, SECOND, setup);
-        assert!(w.refusals(mark).last().is_some_and(|text| text.contains("already")));
-        let order = |order| Command::Module { module: SECOND, order };
-        w.ask(B, order(ModuleOrder::Prim { full_resync: false, force: false }));
+        assert!(w.refusals(dirty_region).last().is_some_and(|text| text.contains("already")));
+        let command = |command| Command::Module { module: SECOND, command };
+        w.ask(B, command(ModuleCommand::Prim { full_resync: false, force: false }));
         w.run_ms(2_000);
-        w.ask(A, order(ModuleOrder::Start));
+        w.ask(A, command(ModuleCommand::Start));
         w.run_ms(3_000);
         shows(&w, B, State::Prim);
         shows(&w, A, State::Second);
         w.ask(B, Command::Remove { module: SECOND });
-        assert!(w.refusals(mark).last().is_some_and(|text| text.contains("stop it first")));
+        assert!(w.refusals(dirty_region).last().is_some_and(|text| text.contains("stop it first")));
         for host in [B, A] {
-            w.ask(host, order(ModuleOrder::Stop));
+            w.ask(host, command(ModuleCommand::Stop));
             w.run_ms(1_000);
             w.ask(host, Command::Remove { module: SECOND });
             assert_eq!(second(&w, host), None);
         }
         w.play("hold = 'a PRIM Ready, b SECOND Ready', for = '60s'");
-        assert_eq!(w.refusals(mark).len(), 2, "{}", w.story());
+        assert_eq!(w.refusals(dirty_region).len(), 2, "{}", w.story());
         let moved = |kind: &&EventKind| matches!(kind, EventKind::StateChanged { .. });
-        assert!(![A, B].iter().any(|host| w.news(mark, *host).iter().any(moved)), "{}", w.story());
+        assert!(
+            ![A, B].iter().any(|host| w.event(dirty_region, *host).iter().any(moved)),
+            "{}",
+            w.story()
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use havre_core::{
         module::{CheckAction, CheckerClass, CheckerConfig},
     },
     effect::{
-        Command, LoopGuardOrder, ModuleOrder, NodeInput, Outcome, ScriptName, VolumeNews,
+        Command, ModuleCommand, NodeInput, Outcome, RestartLimitCommand, ScriptName, VolumeEvent,
         VolumeRequest,
     },
     event::EventKind,
@@ -83,8 +83,8 @@ fn a_secondary_whose_disk_fails_while_it_takes_over_leaves_the_role_to_its_peer(
         w.play("order = 'a', do = 'stop'");
         let takes_over = |w: &TestCluster| w.status(B).phase == Phase::Transient;
         assert!(w.until(Duration::from_secs(1), takes_over), "{}", w.story());
-        let news = VolumeNews::Failed { error: "input/output error".into() };
-        w.tell(B, NodeInput::Volume { module: MODULE, news });
+        let event = VolumeEvent::Failed { error: "input/output error".into() };
+        w.tell(B, NodeInput::Volume { module: MODULE, event });
         // The peer consented, but nothing was begun without it: its copy is the good one.
         w.play(
             r#"
@@ -252,14 +252,14 @@ fn data_that_are_served_by_force_are_no_successor_of_what_was_lost() {
     assert!(text.contains("`havre prim -m ledger` here"), "{text}");
     w.play("order = 'a', do = 'prim force'\n expect = 'a PRIM Ready', within = '10s'");
     let split = |kind: &&EventKind| matches!(kind, EventKind::SplitBrain { .. });
-    assert!(w.news(0, B).iter().any(split), "the good copy is kept aside: {}", w.story());
+    assert!(w.event(0, B).iter().any(split), "the good copy is kept aside: {}", w.story());
 }
 
 #[test]
 fn a_start_right_after_a_stop_follows_it() {
     for (node, other) in [("a", "b"), ("b", "a")] {
         let mut w = TestCluster::pair(mirror(Policy::Lease));
-        let mark = w.mark();
+        let dirty_region = w.mark();
         w.play(&format!(
             r#"
             order = "{node}", do = "stop"
@@ -267,7 +267,7 @@ fn a_start_right_after_a_stop_follows_it() {
             after = "1s", expect = "{node} SECOND Ready, {other} PRIM Ready", within = "9s"
             "#
         ));
-        assert_eq!(w.refusals(mark), [""; 0]);
+        assert_eq!(w.refusals(dirty_region), [""; 0]);
     }
 }
 
@@ -275,7 +275,7 @@ fn a_start_right_after_a_stop_follows_it() {
 fn a_start_after_a_stop_that_has_not_begun_yet_follows_it_too() {
     let mut w = TestCluster::pair(mirror(Policy::Lease));
     w.play("order = 'b', do = 'stop'\n expect = 'b STOP NotReady', within = '9s'");
-    let mark = w.mark();
+    let dirty_region = w.mark();
     w.play(
         r#"
         order = "b", do = "start"
@@ -284,23 +284,23 @@ fn a_start_after_a_stop_that_has_not_begun_yet_follows_it_too() {
         expect = "b SECOND Ready", within = "15s"
         "#,
     );
-    assert_eq!(w.refusals(mark), [""; 0]);
+    assert_eq!(w.refusals(dirty_region), [""; 0]);
 }
 
 #[test]
 fn what_keeps_a_node_waiting_is_told_once_and_looked_at_quietly() {
-    for without_card in [false, true] {
+    for without_nic in [false, true] {
         let mut w = TestCluster::pair(mirror(Policy::None));
         w.play("power_cut = 'nodes'\n power_on = 'a'");
-        if without_card {
+        if without_nic {
             w.lacks(A, Some("no card"));
         } else {
             w.finds(A, Some(Outcome::Foreign("older".into())));
         }
         w.play("after = '3s', order = 'a', do = 'prim'\n after = '8s', expect = 'a WAIT NotReady'");
-        let mark = w.mark();
+        let dirty_region = w.mark();
         w.play("after = '60s', expect = 'a WAIT NotReady'");
-        assert_eq!(w.news(mark, A), [] as [&EventKind; 0]);
+        assert_eq!(w.event(dirty_region, A), [] as [&EventKind; 0]);
         w.lacks(A, None);
         w.finds(A, None);
         w.play("expect = 'a ALONE Ready', within = '5s'");
@@ -389,11 +389,11 @@ fn failover_off_leaves_the_secondary_waiting() {
 #[test]
 fn failover_switched_off_stays_off_when_the_running_module_is_configured() {
     let mut w = TestCluster::pair(mirror(Policy::None));
-    let mark = w.mark();
+    let dirty_region = w.mark();
     let (module, switch) = (MODULE, MaintenanceSwitch::Failover);
     w.ask(B, Command::Switch { module, switch, on: false });
     w.configure(B, |config| config.service.maxloop = 5);
-    assert_eq!(w.refusals(mark), [""; 0]);
+    assert_eq!(w.refusals(dirty_region), [""; 0]);
     w.play("power_cut = 'a'\n after = '3s', expect = 'b waits failover-off'");
 }
 
@@ -418,16 +418,16 @@ fn the_last_node_goes_on_when_a_checker_wants_a_swap_that_nobody_could_take() {
         hold = "a ALONE Ready", for = "120s"
         "#,
     );
-    assert_eq!(w.status(A).checks.guard.count, 0);
+    assert_eq!(w.status(A).checks.restart_limit.count, 0);
     w.play("order = 'b', do = 'start'\n expect = 'b PRIM Ready', within = '20s'");
 }
 
 #[test]
 fn what_the_loop_guard_counted_outlives_the_shutdown_of_the_machine() {
     let mut w = TestCluster::pair(mirror(Policy::None));
-    let verb = LoopGuardOrder::Increment { by: "errd".into() };
+    let verb = RestartLimitCommand::Increment { by: "errd".into() };
     w.ask(A, Command::Loop { module: MODULE, verb });
-    w.ask(A, Command::Module { module: MODULE, order: ModuleOrder::Shutdown });
+    w.ask(A, Command::Module { module: MODULE, command: ModuleCommand::Shutdown });
     w.play(
         r#"
         expect = "a STOP NotReady", within = "2s"
@@ -436,7 +436,7 @@ fn what_the_loop_guard_counted_outlives_the_shutdown_of_the_machine() {
         expect = "a SECOND", within = "8s"
         "#,
     );
-    assert_eq!(w.status(A).checks.guard.count, 1);
+    assert_eq!(w.status(A).checks.restart_limit.count, 1);
 }
 
 #[test]
@@ -530,10 +530,10 @@ fn a_daemon_that_comes_back_too_late_removes_what_it_left() {
             expect = "b ALONE Ready", within = "3s"
             "#,
         );
-        let mark = w.mark();
+        let dirty_region = w.mark();
         w.play("resume = 'a'\n after = '500ms', hold = 'b runs, a idle', for = '3s'");
-        let fenced = |fact: &Fact| matches!(fact, Fact::VolumeOrdered(A, VolumeRequest::Fence));
-        assert!(w.timeline()[mark..].iter().any(|(_, fact)| fenced(fact)), "{}", w.story());
+        let fenced = |fact: &Fact| matches!(fact, Fact::VolumeCommanded(A, VolumeRequest::Fence));
+        assert!(w.timeline()[dirty_region..].iter().any(|(_, fact)| fenced(fact)), "{}", w.story());
         assert!(!w.is("a holds address") && !w.status(A).application, "{}", w.story());
     }
 }
@@ -542,15 +542,15 @@ fn a_daemon_that_comes_back_too_late_removes_what_it_left() {
 fn the_guard_is_told_a_moment_before_anybody_else_may_serve() {
     for policy in POLICIES {
         let mut w = TestCluster::pair(mirror(policy));
-        let until = w.guarded_until(A).expect("the primary is guarded");
-        assert_eq!(w.guarded_until(B), None, "a secondary is not");
+        let until = w.watchdog_deadline(A).expect("the primary is guarded");
+        assert_eq!(w.watchdog_deadline(B), None, "a secondary is not");
         w.play("power_cut = 'a'");
         let span = until - w.now();
         w.run_for(span);
         assert!(!w.is("b holds address"), "the secondary waits until the guard has acted");
         w.play("expect = 'b ALONE Ready', within = '1s'\n order = 'b', do = 'stop'");
         w.run_ms(500);
-        assert_eq!(w.guarded_until(B), None, "nor a stopped module");
+        assert_eq!(w.watchdog_deadline(B), None, "nor a stopped module");
     }
 }
 
@@ -565,7 +565,7 @@ fn new_times_of_heartbeats_come_into_force_one_node_after_the_other_without_a_fa
             (timing.pulse, timing.timeout) = (pulse, timeout);
         });
     };
-    let mark = w.mark();
+    let dirty_region = w.mark();
     for next in [patient, hasty, patient] {
         configure(&mut w, A, next);
         w.run_ms(5_000);
@@ -574,7 +574,7 @@ fn new_times_of_heartbeats_come_into_force_one_node_after_the_other_without_a_fa
     }
     configure(&mut w, A, hasty);
     configure(&mut w, B, hasty);
-    assert_eq!(w.refusals(mark), [""; 0]);
+    assert_eq!(w.refusals(dirty_region), [""; 0]);
     w.run_ms(40_000);
     w.play("power_cut = 'a'\n expect = 'b ALONE Ready', within = '700ms'");
 }
@@ -582,18 +582,18 @@ fn new_times_of_heartbeats_come_into_force_one_node_after_the_other_without_a_fa
 #[test]
 fn what_needs_a_stop_is_refused_while_the_module_runs() {
     let mut w = TestCluster::pair(mirror(Policy::None));
-    let mark = w.mark();
+    let dirty_region = w.mark();
     w.configure(A, |config| config.service.failover = false);
-    assert!(w.refusals(mark).last().is_some_and(|text| text.contains("needs a stop")));
+    assert!(w.refusals(dirty_region).last().is_some_and(|text| text.contains("needs a stop")));
     w.configure(A, |config| config.user = None);
-    assert_eq!(w.refusals(mark).len(), 1, "scripts may go while it runs");
+    assert_eq!(w.refusals(dirty_region).len(), 1, "scripts may go while it runs");
     assert!(w.is("a PRIM Ready"));
     let mut w = TestCluster::pair(mirror(Policy::Lease));
-    let mark = w.mark();
+    let dirty_region = w.mark();
     w.configure(A, |config| {
         config.heart.heartbeats[0].timing.timeout = Duration::from_millis(900);
     });
-    assert_eq!(w.refusals(mark).len(), 1, "promises between the nodes have one length");
+    assert_eq!(w.refusals(dirty_region).len(), 1, "promises between the nodes have one length");
 }
 
 #[test]

@@ -23,8 +23,8 @@ fn reverted() -> TestCluster {
     w
 }
 
-fn order(w: &mut TestCluster, node: &str, order: &str) {
-    w.play(&format!("order = '{node}', do = '{order}'"));
+fn command(w: &mut TestCluster, node: &str, command: &str) {
+    w.play(&format!("order = '{node}', do = '{command}'"));
     w.run_ms(3_000);
 }
 
@@ -34,11 +34,13 @@ fn forcing_the_restored_node_quarantines_the_copy_of_its_peer() {
     w.play("power_on = 'a'");
     w.play("power_on = 'b'");
     w.run_ms(5_000);
-    let (mark, given_up) = (w.mark(), w.status(B).lineage.current);
-    order(&mut w, "a", "stop");
-    order(&mut w, "a", "prim force");
-    let kept = w.timeline()[mark..].iter().find_map(|(_, fact)| match fact {
-        Fact::VolumeOrdered(B, VolumeRequest::Follow { keep_aside, .. }) => Some(*keep_aside),
+    let (dirty_region, given_up) = (w.mark(), w.status(B).lineage.current);
+    command(&mut w, "a", "stop");
+    command(&mut w, "a", "prim force");
+    let kept = w.timeline()[dirty_region..].iter().find_map(|(_, fact)| match fact {
+        Fact::VolumeCommanded(B, VolumeRequest::Follow { quarantine_as, .. }) => {
+            Some(*quarantine_as)
+        }
         _ => None,
     });
     assert_eq!(kept, Some(given_up), "{}", w.story());
@@ -50,11 +52,11 @@ fn a_restored_node_that_has_served_alone_makes_a_split_brain() {
     w.play("power_on = 'a'");
     w.run_ms(5_000);
     for given in ["stop", "prim", "stop"] {
-        order(&mut w, "a", given);
+        command(&mut w, "a", given);
     }
     w.play("power_on = 'b'");
     w.run_ms(5_000);
-    order(&mut w, "a", "start");
+    command(&mut w, "a", "start");
     assert!(w.status(A).wait.is_some(), "{}", w.story());
     assert_eq!(w.status(B).wait, Some(WaitReason::Diverged), "{}", w.story());
 }

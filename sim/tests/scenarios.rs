@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use havre_sim::{
-    fuzz::{ScenarioVerdict, run_scenario},
+    fuzz::{ScenarioResult, run_scenario},
     run::Engine,
     scenario::Scenario,
 };
@@ -36,7 +36,7 @@ fn check(engine: Engine, folder: &str, at_least: usize) {
         let scenario = Scenario::parse(&name, &source).unwrap_or_else(|error| panic!("{error}"));
         let first = engine.runs_first(scenario.runs).min(RUNS_MAX);
         match run_scenario(engine, &scenario, 1, first) {
-            ScenarioVerdict::Violated { seed, violation } => wrong.push(format!(
+            ScenarioResult::Violated { seed, violation } => wrong.push(format!(
                 "{name}: {}: {}; havre-sim replay --engine {} --scenario \
                  scenarios/{folder}/{name} --seed {seed}",
                 violation.property,
@@ -44,13 +44,13 @@ fn check(engine: Engine, folder: &str, at_least: usize) {
                 engine.name()
             )),
             // Few sub-seeds may miss what the file's own number reaches.
-            ScenarioVerdict::Inconclusive(_) => {
+            ScenarioResult::Inconclusive(_) => {
                 match run_scenario(engine, &scenario, 1, scenario.runs) {
-                    ScenarioVerdict::Passed => {}
+                    ScenarioResult::Passed => {}
                     verdict => wrong.push(format!("{name}: {verdict:?}")),
                 }
             }
-            ScenarioVerdict::Passed => {}
+            ScenarioResult::Passed => {}
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

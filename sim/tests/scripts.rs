@@ -11,7 +11,7 @@ use crate::cluster::{A, TestCluster, mirror};
 #[track_caller]
 fn spoilt(fault: &str, follows: StartFailure) -> TestCluster {
     let mut setup = mirror(Policy::None);
-    setup.guard.on_start_failure = follows;
+    setup.watchdog.on_start_failure = follows;
     let mut w = TestCluster::new(setup);
     w.replace(A, |config| {
         if let Some(user) = &mut config.user {
@@ -111,15 +111,15 @@ fn a_forced_stop_does_not_wait_for_a_stop_script_and_the_next_start_repeats_it()
     let mut w = TestCluster::pair(mirror(Policy::Lease));
     w.play("script = 'a', fault = 'stop hangs', times = 1\norder = 'a', do = 'forcestop'");
     w.play("expect = 'a STOP NotReady', within = '7s'");
-    let mark = w.mark();
+    let dirty_region = w.mark();
     w.play("order = 'a', do = 'start'\nexpect = 'a SECOND Ready', within = '30s'");
-    assert_eq!(w.scripts(mark, A, ScriptName::StopPrim), 1, "{}", w.story());
+    assert_eq!(w.scripts(dirty_region, A, ScriptName::StopPrim), 1, "{}", w.story());
 }
 
 #[test]
 fn neither_prestart_nor_a_second_forced_stop_prevents_a_failback() {
     let mut setup = mirror(Policy::Lease);
-    setup.guard.on_start_failure = StartFailure::Stop;
+    setup.watchdog.on_start_failure = StartFailure::Stop;
     let mut w = TestCluster::pair(setup);
     w.play(
         r#"
@@ -156,7 +156,7 @@ fn a_node_that_cannot_start_the_application_hands_its_data_over() {
     for policy in [StartFailure::Stop, StartFailure::Failover] {
         for story in &stories[..if policy == StartFailure::Stop { 4 } else { 2 }] {
             let mut setup = mirror(Policy::Lease);
-            setup.guard.on_start_failure = policy;
+            setup.watchdog.on_start_failure = policy;
             let mut w = TestCluster::pair(setup);
             w.play(story);
             w.play("after = '1s', expect = 'a ALONE Ready, b STOP', within = '90s'");

@@ -154,7 +154,7 @@ fn a_node_that_is_cut_off_from_a_running_primary_does_not_call_it_stopped() {
 fn a_failed_start_is_not_running_whatever_the_state_says() {
     for on_start_failure in [StartFailure::Ignore, StartFailure::Stop] {
         let mut setup = mirror(Policy::None);
-        setup.guard.on_start_failure = on_start_failure;
+        setup.watchdog.on_start_failure = on_start_failure;
         let mut pair = TestCluster::judged(setup, &[]);
         pair.play("script = 'a', fault = 'start fails'\norder = 'a', do = 'prim'");
         pair.run_ms(10_000);
@@ -195,7 +195,7 @@ fn a_start_that_fails_at_a_takeover_is_not_running() {
 #[test]
 fn a_failed_takeover_is_remembered_by_the_next_daemon() {
     let mut setup = mirror(Policy::Lease);
-    setup.guard.on_start_failure = StartFailure::Failover;
+    setup.watchdog.on_start_failure = StartFailure::Failover;
     let mut pair = TestCluster::judged(setup, &[]);
     pair.become_pair();
     pair.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");

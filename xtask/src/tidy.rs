@@ -16,6 +16,7 @@ mod manifests;
 mod names;
 mod prerequisites;
 mod sources;
+mod words;
 
 /// A file of the project, read as text.
 pub(crate) struct SourceFile {
@@ -33,7 +34,10 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         findings.extend(sources::size(file));
         findings.extend(sources::header(file));
         findings.extend(sources::machine_paths(file, root));
+        findings.extend(sources::string_errors(file));
+        findings.extend(words::retired(file));
         findings.extend(arrows::inside_core(file));
+        findings.extend(arrows::inside_console(file));
         findings.extend(prerequisites::silent_skips(file));
     }
     findings.extend(arrows::between_crates(&files)?);

@@ -31,7 +31,7 @@ fn module() -> ModuleStatus {
             resources: vec!["custom.disk".to_owned()],
             at: Some(Instant::from_millis(75_000)),
         }),
-        guard: LoopStatus {
+        restart_limit: LoopStatus {
             count: 2,
             max: 3,
             until: Some(Instant::from_millis(7_270_000)),
@@ -89,7 +89,7 @@ fn a_switch_that_nobody_turned_is_as_configured() {
 #[test]
 fn the_loop_guard_says_that_its_limit_is_reached_and_when_it_starts_again() {
     let now = Instant::from_millis(1_000);
-    let guard = LoopStatus {
+    let restart_limit = LoopStatus {
         count: 4,
         max: 3,
         reached: true,
@@ -97,7 +97,7 @@ fn the_loop_guard_says_that_its_limit_is_reached_and_when_it_starts_again() {
         retry_at: Some(Instant::from_millis(6_000)),
     };
     let expected = "4 of 3 detections, the limit is reached, starts again in 5 s";
-    assert_eq!(detections(&guard, now), expected);
+    assert_eq!(detections(&restart_limit, now), expected);
 }
 
 #[test]

@@ -41,7 +41,7 @@ enum Obstacle {
     #[error("no other node would take its clients: start it on another one, or stop it")]
     LastMember,
     #[error("it is starting, stopping or changing its role: try again when it has settled")]
-    Unsettled,
+    NotFlushed,
     #[error("failover is off on {0}: move it with `havre swap` first")]
     FailoverOff(String),
     #[error("{0} does not hear the witness and could not run alone: repair the witness first")]
@@ -90,7 +90,7 @@ impl EvacuationSurvey {
             (State::Up, Phase::Ready) => self.leave_farm(module)?,
             (State::Second | State::Wait, _) if primary.is_some() => Departure::Stop,
             (State::Wait, Phase::NotReady) => Departure::Stop,
-            _ => return Err(Obstacle::Unsettled),
+            _ => return Err(Obstacle::NotFlushed),
         }))
     }
 
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn a_secondary_stays_while_its_primary_is_leaving() {
         assert_eq!(decided(&pair(State::Second, State::Prim)), Ok(Some(Departure::Stop)));
-        assert_eq!(decided(&pair(State::Second, State::Wait)), Err(Obstacle::Unsettled));
+        assert_eq!(decided(&pair(State::Second, State::Wait)), Err(Obstacle::NotFlushed));
     }
 
     #[test]

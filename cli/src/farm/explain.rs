@@ -41,13 +41,13 @@ pub(in super::super) struct ExplainArgs {
     json: bool,
 }
 
-fn client_named(text: &str) -> Result<(IpAddr, Option<u16>), String> {
+fn client_named(text: &str) -> Result<(IpAddr, Option<u16>)> {
     if let Ok(addr) = text.parse::<IpAddr>() {
         return Ok((addr, None));
     }
     match text.parse::<SocketAddr>() {
         Ok(client) => Ok((client.ip(), Some(client.port()))),
-        Err(_) => Err("write 192.0.2.7, 192.0.2.7:51324 or [2001:db8::7]:51324".to_owned()),
+        Err(_) => anyhow::bail!("write 192.0.2.7, 192.0.2.7:51324 or [2001:db8::7]:51324"),
     }
 }
 
@@ -191,7 +191,10 @@ mod tests {
 
     #[test]
     fn clients_are_addresses_with_or_without_a_port() {
-        assert_eq!(client_named("192.0.2.7"), Ok(("192.0.2.7".parse().expect("good"), None)));
+        assert_eq!(
+            client_named("192.0.2.7").ok(),
+            Some(("192.0.2.7".parse().expect("good"), None))
+        );
         let with_port = client_named("[2001:db8::7]:80").expect("good");
         assert_eq!(with_port, ("2001:db8::7".parse().expect("good"), Some(80)));
         assert!(client_named("192.0.2.7:x").is_err());

@@ -22,10 +22,12 @@ use super::assignment;
 
 pub(super) fn run(
     dir: &Path,
-    modules: &ModuleFolders,
-    (name, from): (Option<String>, &Path),
-    values: (Option<u16>, &[(String, String)]),
+    name: Option<String>,
+    from: &Path,
+    id: Option<u16>,
+    values: &[(String, String)],
 ) -> Result<()> {
+    let modules = &ModuleFolders::of(dir);
     let from = &shipped::locate(from, &host::shipped_dir())?;
     let membership = ClusterMembership::load(dir)?;
     let name = match name {
@@ -40,7 +42,7 @@ pub(super) fn run(
             name.to_owned()
         }
     };
-    let done = modules.install_filled(&name, from, values, membership.config())?;
+    let done = modules.install_filled(&name, from, (id, values), membership.config())?;
     let said = |all: &[Diagnostic]| all.iter().map(|one| format!("{one}\n")).collect::<String>();
     print(&said(&done.notices))?;
     let programs = programs_of(&done.dir);
@@ -55,7 +57,7 @@ pub(super) fn run(
         text += &format!("  it is a template; fill in first:\n{}", said(&missing));
     }
     if let Ok(Some((_, active))) = modules.pack_active(&name) {
-        text += &beside_active(&name, (&active, &modules.pack(&name)?.1), values.1);
+        text += &beside_active(&name, &active, &modules.pack(&name)?.1, values);
     }
     print(&format!("{text}  apply it with: havre module config -m {name}\n"))
 }
@@ -63,7 +65,8 @@ pub(super) fn run(
 /// What to know when another version of the module is in force; `given` are the values of `--set`.
 fn beside_active(
     name: &str,
-    (active, new): (&Package, &Package),
+    active: &Package,
+    new: &Package,
     given: &[(String, String)],
 ) -> String {
     if active.files == new.files {

@@ -67,7 +67,7 @@ fn choose(
             let place = place.map_or(String::new(), |place| format!("\n{:14}{place}", ""));
             say(format!("  {:<12}{}{place}", known.key, (known.about)(EN)))?;
         }
-        chosen = talk.until(("Application (Enter: none now)", "--application"), "", |key| {
+        chosen = talk.until("Application (Enter: none now)", "--application", "", |key| {
             let known = KnownApplication::named(key);
             if known.is_some() || key.is_empty() { Ok(known) } else { Err("Type one of the list.") }
         })?;
@@ -90,7 +90,7 @@ fn answer(
     for question in questions.iter().filter(|one| args.set.iter().all(|set| set.0 != one.name)) {
         let (label, option) = (question.label(EN), format!("--set {}=...", question.name));
         let read = |typed: &str| question.take(EN, typed);
-        let value = talk.until((&label, &option), plan.answer(question), read)?;
+        let value = talk.until(&label, &option, plan.answer(question), read)?;
         plan.values.insert(question.name.clone(), value);
     }
     plan.name = args.module.clone().map_or_else(|| talk.ask(&words::name(EN), &plan.name), Ok)?;
@@ -159,7 +159,7 @@ fn choose_data(
     say(words::other_is_replaced(EN))?;
     let read =
         |typed: &str| checked.check_choice(site, typed, args.confirm).map(|()| typed.to_owned());
-    talk.until((&words::type_name(EN), "--keep"), "", read)
+    talk.until(&words::type_name(EN), "--keep", "", read)
 }
 
 /// Tells the verdict as it changes, until it is "protected" or somebody must act.

@@ -25,11 +25,11 @@ use super::{EN, SetupCommand};
 use crate::dialogue::Dialogue;
 
 /// For a daemon that was started a moment ago.
-const START_PATIENCE: Duration = Duration::from_secs(3);
+const START_WAIT_LIMIT: Duration = Duration::from_secs(3);
 
 /// Joins nothing if no other server is named.
 pub(super) async fn connect(args: &SetupCommand, dialogue: Dialogue, dir: &Path) -> Result<()> {
-    let notice = patiently(START_PATIENCE, || notice(dir)).await.context(format!(
+    let notice = patiently(START_WAIT_LIMIT, || notice(dir)).await.context(format!(
         "no havre daemon waits for a set-up here; start it with `{ENABLE_DAEMON}`, \
          or give the right --state-dir",
     ))?;

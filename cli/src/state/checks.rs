@@ -40,7 +40,7 @@ pub(super) fn details(text: &mut String, checks: &ChecksStatus, now: Instant) {
     if let Some(rule) = &checks.rule {
         line(text, format_args!("  rule           {}", fired(rule, now)));
     }
-    line(text, format_args!("  loop guard     {}", detections(&checks.guard, now)));
+    line(text, format_args!("  loop guard     {}", detections(&checks.restart_limit, now)));
 }
 
 /// `c_disk: wait because of custom.disk, in 12 s`

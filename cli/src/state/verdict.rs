@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use havre_console::access::changes::{AccessSummary, PATH as ACCESS_PATH};
 use havre_runtime::api::{ModuleVerdict, NodeSnapshot, client::AdminClient};
-use serde::Serialize;
 
 use super::line;
 
@@ -17,6 +17,9 @@ pub(super) async fn ask(client: &AdminClient) -> Vec<ModuleVerdict> {
 }
 
 pub(super) fn describe(text: &mut String, verdict: &ModuleVerdict, verbose: bool) {
+    for address in &verdict.addresses {
+        line(text, format_args!("  virtual IP     {address}"));
+    }
     let sentences = &verdict.sentences;
     line(text, format_args!("  verdict        {}. {}", sentences.headline, sentences.cause));
     if !sentences.remedy.is_empty() {
@@ -27,15 +30,10 @@ pub(super) fn describe(text: &mut String, verdict: &ModuleVerdict, verbose: bool
     }
 }
 
-pub(super) fn json(
-    snapshot: &NodeSnapshot,
-    verdicts: &[ModuleVerdict],
-) -> serde_json::Result<String> {
-    #[derive(Serialize)]
-    struct Whole<'a> {
-        #[serde(flatten)]
-        snapshot: &'a NodeSnapshot,
-        verdicts: &'a [ModuleVerdict],
-    }
-    serde_json::to_string_pretty(&Whole { snapshot, verdicts })
+/// The URL of the node's web console, or `None` if the daemon does not tell it in time.
+pub(super) async fn console(client: &AdminClient, snapshot: &NodeSnapshot) -> Option<String> {
+    let answer =
+        tokio::time::timeout(VERDICT_LIMIT, client.get::<AccessSummary>(ACCESS_PATH)).await;
+    let mut summary = answer.ok()?.ok().filter(|summary| summary.is_served)?;
+    summary.addresses.remove(&snapshot.node.name)
 }

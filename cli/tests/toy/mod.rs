@@ -128,7 +128,7 @@ impl Os for ToyOs {
     async fn volume(&self, _module: ModuleId, _request: VolumeRequest) -> Outcome {
         Outcome::Done
     }
-    fn guard(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
+    fn watchdog(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
     fn notify(&self, event: &Event) {
         self.reporter.report(event);
     }

@@ -9,7 +9,7 @@ pub(super) mod authority;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
-use havre_runtime::network::cluster::ClusterMembership;
+use havre_runtime::{events::time::now_ms, network::cluster::ClusterMembership};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls::{
     CertificateError, ServerConfig,
@@ -25,12 +25,9 @@ use tokio::{
 };
 use tracing::warn;
 
-use self::authority::ConsoleAuthority;
+use self::authority::ConsoleCa;
 use super::{AccessError, hosts, secrets};
-use crate::{
-    service::{Console, now_ms},
-    shared::SharedSettings,
-};
+use crate::{access::AccessState, context::Console, shared::SharedSettings};
 
 const ISSUED_RECORD: &str = "certificate";
 const INSTALLED_RECORD: &str = "installed-certificate";
@@ -60,7 +57,7 @@ pub(crate) struct ShownCertificate {
 pub(super) struct CertificateState {
     shown: watch::Sender<Option<ShownCertificate>>,
     /// An authority that a full disk did not take. Held during a review.
-    unsaved: Mutex<Option<ConsoleAuthority>>,
+    unsaved: Mutex<Option<ConsoleCa>>,
 }
 
 impl ShownCertificate {
@@ -92,11 +89,11 @@ impl ShownCertificate {
         both.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
     }
 
-    pub(super) fn is_from(&self, authority: &ConsoleAuthority) -> bool {
+    pub(super) fn is_from(&self, authority: &ConsoleCa) -> bool {
         self.issuer.ends_with(&authority.name)
     }
 
-    fn will_do(&self, authority: &ConsoleAuthority, needed: &BTreeSet<String>, now: u64) -> bool {
+    fn will_do(&self, authority: &ConsoleCa, needed: &BTreeSet<String>, now: u64) -> bool {
         self.is_from(authority)
             && (self.begins_ms..self.ends_ms.saturating_sub(RENEW_BEFORE_MS)).contains(&now)
             && needed.intersection(&authority.hosts).all(|host| self.names(host))
@@ -110,7 +107,7 @@ pub(crate) async fn unjoined(
     addresses: &[String],
 ) -> Result<Arc<ServerConfig>, AccessError> {
     let hosts = hosts::of_this_machine(addresses.iter().cloned());
-    let authority = secrets::load::<ConsoleAuthority>(state_dir, UNJOINED_RECORD).await;
+    let authority = secrets::load::<ConsoleCa>(state_dir, UNJOINED_RECORD).await;
     let kept = ShownCertificate::load(state_dir, ISSUED_RECORD).await;
     if let Some((authority, kept)) = authority.zip(kept)
         && authority.hosts == hosts
@@ -118,7 +115,7 @@ pub(crate) async fn unjoined(
     {
         return Ok(kept.tls);
     }
-    let authority = ConsoleAuthority::create(hosts, now_ms())?;
+    let authority = ConsoleCa::create(hosts, now_ms())?;
     let files = authority.issue(&authority.hosts, now_ms())?;
     secrets::store(state_dir, UNJOINED_RECORD, &authority).await?;
     secrets::store(state_dir, ISSUED_RECORD, &files).await?;
@@ -131,7 +128,7 @@ pub(super) async fn adopt(
     own: &ClusterMembership,
     shared: &SharedSettings,
 ) -> Result<(), AccessError> {
-    let first = secrets::load::<ConsoleAuthority>(state_dir, UNJOINED_RECORD).await;
+    let first = secrets::load::<ConsoleCa>(state_dir, UNJOINED_RECORD).await;
     let Some(first) = first else { return Ok(()) };
     let mut authority = first.widened(&hosts::of_cluster(own, shared))?;
     authority.generation = 1;
@@ -141,7 +138,7 @@ pub(super) async fn adopt(
 
 /// Keeps the certificate current. Returns once there is one, with what gives the current one.
 pub(super) async fn start(console: &Arc<Console>) -> impl Fn() -> Arc<ServerConfig> + use<> {
-    let mut shown = console.access.certificate.shown.subscribe();
+    let mut shown = console.state::<AccessState>().certificate.shown.subscribe();
     let (console, mut changes) = (Arc::clone(console), console.shared.changes());
     tokio::spawn(async move {
         loop {
@@ -157,18 +154,19 @@ pub(super) async fn start(console: &Arc<Console>) -> impl Fn() -> Arc<ServerConf
 
 /// `None` if this node serves no browsers.
 pub(crate) fn shown(console: &Console) -> Option<ShownCertificate> {
-    console.access.certificate.shown.borrow().clone()
+    console.state::<AccessState>().certificate.shown.borrow().clone()
 }
 
 /// Shows a certificate even if the disk is full: that is when people need the console.
 async fn review(console: &Console) -> Result<(), AccessError> {
     let Console { membership: own, shared, .. } = console;
-    let (state, state_dir, now) = (&console.access.certificate, console.state_dir(), now_ms());
+    let (state, state_dir, now) =
+        (&console.state::<AccessState>().certificate, console.state_dir(), now_ms());
     let mut unsaved = state.unsaved.lock().await;
-    let authority = match ConsoleAuthority::in_force(own, shared) {
+    let authority = match ConsoleCa::in_force(own, shared) {
         Some(authority) => authority,
         None => {
-            let create = || ConsoleAuthority::create(hosts::of_cluster(own, shared), now);
+            let create = || ConsoleCa::create(hosts::of_cluster(own, shared), now);
             let authority = unsaved.take().map_or_else(create, Ok)?;
             *unsaved = authority.share(own, shared).await.is_err().then(|| authority.clone());
             authority
@@ -206,8 +204,8 @@ pub(super) async fn install(
 /// Replaces the authority by one for the names and addresses of today.
 pub(super) async fn renew_authority(console: &Console) -> Result<(), AccessError> {
     let Console { membership: own, shared, .. } = console;
-    let mut new = ConsoleAuthority::create(hosts::of_cluster(own, shared), now_ms())?;
-    new.generation = ConsoleAuthority::in_force(own, shared).map_or(0, |old| old.generation) + 1;
+    let mut new = ConsoleCa::create(hosts::of_cluster(own, shared), now_ms())?;
+    new.generation = ConsoleCa::in_force(own, shared).map_or(0, |old| old.generation) + 1;
     new.share(own, shared).await?;
     review(console).await
 }

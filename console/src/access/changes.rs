@@ -16,15 +16,16 @@ use tokio::time::timeout;
 
 use super::{
     AccessError, accounts,
-    certificate::{self, CertificateFiles, authority::ConsoleAuthority},
+    certificate::{self, CertificateFiles, authority::ConsoleCa},
     directory::{self, DirectorySettings},
     hosts,
     sessions::SessionTimes,
 };
 use crate::{
+    access::AccessState,
+    context::{Console, ConsoleState},
+    exchange,
     routes::{ApiOperation, RouteTable},
-    service::{Console, ConsoleState},
-    shared::exchange,
     visit::AccountRole,
 };
 
@@ -56,6 +57,9 @@ pub struct AccessSummary {
     pub accounts: BTreeMap<String, AccountRole>,
     /// Where browsers reach each node.
     pub addresses: BTreeMap<String, String>,
+    /// Whether the answering node serves the console. `--console-port off` switches that off.
+    #[serde(default)]
+    pub is_served: bool,
     /// The servers that are asked for company accounts.
     pub directory: Option<String>,
     pub sessions: SessionTimes,
@@ -67,18 +71,19 @@ pub struct AccessSummary {
 
 pub(super) fn routes(table: &mut RouteTable) {
     let operation = ApiOperation::get(PATH, "The console's accounts, addresses and authority.");
-    table.interface(operation.answers::<AccessSummary>(), get(summary));
+    table.api(operation.answers::<AccessSummary>(), get(summary));
     let operation =
         ApiOperation::post(PATH, "Changes the console's accounts, or how it is reached.");
-    table.interface(operation.takes::<AccessChange>().answers::<AccessChanged>(), post(take));
+    table.api(operation.takes::<AccessChange>().answers::<AccessChanged>(), post(take));
 }
 
 async fn summary(State(console): ConsoleState) -> Json<AccessSummary> {
     let (shared, nodes) = (&console.shared, console.nodes().iter());
-    let authority = ConsoleAuthority::in_force(&console.membership, shared);
+    let authority = ConsoleCa::in_force(&console.membership, shared);
     let is_outside = |host: &String| authority.iter().any(|one| !one.hosts.contains(host));
     let hosts = nodes.clone().map(|node| hosts::host_of(&console, node));
     Json(AccessSummary {
+        is_served: console.ports.console.is_some(),
         accounts: accounts::all(shared).into_iter().map(|(name, one)| (name, one.role)).collect(),
         addresses: nodes.map(|node| (node.clone(), hosts::url_of(&console, node))).collect(),
         directory: shared.get(directory::KEY).map(|set: DirectorySettings| set.servers),
@@ -118,7 +123,7 @@ impl AccessChange {
     ) -> Result<(), AccessError> {
         let console = Arc::clone(console);
         let made = tokio::spawn(async move {
-            let _turn = console.access.changing.lock().await;
+            let _turn = console.state::<AccessState>().changing.lock().await;
             self.apply(&console).await?;
             console.note(&caller, &format!("console {}", self.command()), "done");
             Ok(())

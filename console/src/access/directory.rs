@@ -23,8 +23,8 @@ use super::{
     accounts::{KnownPerson, PersonProof},
 };
 use crate::{
+    context::ConsoleState,
     routes::{ApiOperation, RouteTable},
-    service::ConsoleState,
     shared::SharedSettings,
     visit::AccountRole,
     words::Language,
@@ -138,7 +138,7 @@ impl DirectorySettings {
 
 pub(super) fn routes(table: &mut RouteTable) {
     let operation = ApiOperation::post(TEST_PATH, "Asks the directory for the role of a person.");
-    table.interface(operation.takes::<DirectoryTrial>().answers::<AccountRole>(), post(test));
+    table.api(operation.takes::<DirectoryTrial>().answers::<AccountRole>(), post(test));
     page::routes(table);
 }
 

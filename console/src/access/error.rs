@@ -93,6 +93,6 @@ impl fmt::Display for AccessError {
 
 impl From<AccessError> for RefusedRequest {
     fn from(error: AccessError) -> Self {
-        Self(error.status(), error.to_string())
+        Self::new(error.status(), error.to_string())
     }
 }

@@ -28,10 +28,11 @@ use super::{
     signin, tickets, words,
 };
 use crate::{
-    page::{self, Screen},
+    context::Console,
+    page,
+    page::Screen,
     routes::RouteAudience,
-    service::Console,
-    visit::{AccountRole, Visit},
+    visit::{AccountRole, OtherConsole, Visit},
     words::Language,
 };
 
@@ -84,7 +85,9 @@ pub(super) async fn check(
         (RouteAudience::Page(needed) | RouteAudience::Program(needed), Some(found)) => {
             let (name, role) = (found.session.person.name.clone(), found.role);
             let (address, token) = (place.address, found.token());
-            let visit = Visit { console, language, name, role, address, token };
+            let (is_locked, other_consoles) = (found.is_locked, Vec::new());
+            let visit =
+                Visit { console, language, name, role, address, token, is_locked, other_consoles };
             let request = Request::from_parts(head, body);
             return with_session(visit, &found, needed, request, next).await;
         }
@@ -106,6 +109,21 @@ fn without_session(head: &Parts, language: Language) -> Response {
     }
 }
 
+/// Adds what a page needs to continue on another node. Only the first node gets a ticket, because
+/// the page's event stream brings fresh tickets for all nodes a moment later.
+fn with_other_consoles(visit: Visit) -> Visit {
+    let console = &visit.console;
+    let session = sessions::of_visit(&visit).map(|found| found.session);
+    let others = console.nodes().iter().filter(|node| *node != console.own_name());
+    let first = others.clone().min();
+    let describe = |node: &String| {
+        let session = session.as_ref().filter(|_| first == Some(node));
+        let ticket = session.map(|session| tickets::issue(&visit, session, node));
+        OtherConsole { node: node.clone(), url: super::url_of(console, node), ticket }
+    };
+    Visit { other_consoles: others.map(describe).collect(), ..visit }
+}
+
 async fn with_session(
     visit: Visit,
     found: &FoundSession,
@@ -114,8 +132,8 @@ async fn with_session(
     next: Next,
 ) -> Response {
     let (console, (mut head, body)) = (&visit.console, request.into_parts());
-    let is_order = !head.method.is_safe();
-    if is_order && let Err(error) = check_order(&visit, found, needed, &head) {
+    let is_command = !head.method.is_safe();
+    if is_command && let Err(error) = check_command(&visit, found, needed, &head) {
         if !matches!(error, AccessError::Locked) {
             let what = format!("{} {}", head.method, head.uri.path());
             refusals::note(console, &visit.name, visit.address, &what, &error);
@@ -123,7 +141,7 @@ async fn with_session(
         return error.in_form(visit.language).into_response();
     }
     if !visit.may(needed) {
-        return refuse_page(&visit, &AccessError::NeedsRole(needed));
+        return refuse_page(&with_other_consoles(visit.clone()), &AccessError::NeedsRole(needed));
     }
     if !is_background(&head) {
         found.note_activity(console);
@@ -131,7 +149,7 @@ async fn with_session(
     let secret = sessions::secret_in(console, &head.headers).unwrap_or_default();
     let cookie = HeaderValue::try_from(sessions::cookie_line(&console.membership, secret));
     head.extensions.insert(visit.caller());
-    head.extensions.insert(visit.clone());
+    head.extensions.insert(with_other_consoles(visit.clone()));
     let mut response = next.run(Request::from_parts(head, body)).await;
     let kind = header(response.headers(), "content-type");
     let is_file = kind.is_some_and(|kind| !kind.starts_with("text/html"));
@@ -139,13 +157,13 @@ async fn with_session(
     if found.is_locked && needed > AccountRole::Monitor && is_file {
         return refuse_page(&visit, &AccessError::Locked);
     }
-    if !is_order && let Ok(cookie) = cookie {
+    if !is_command && let Ok(cookie) = cookie {
         response.headers_mut().append(SET_COOKIE, cookie);
     }
     response
 }
 
-fn check_order(
+fn check_command(
     visit: &Visit,
     found: &FoundSession,
     needed: AccountRole,
@@ -158,7 +176,7 @@ fn check_order(
         Err(AccessError::OtherOrigin)
     } else if token.map(hash) != Some(hash(&visit.token)) || once.is_none() {
         Err(AccessError::WrongToken)
-    } else if !found.is_new_order(&visit.console, once.unwrap_or_default()) {
+    } else if !found.is_new_command(&visit.console, once.unwrap_or_default()) {
         Err(AccessError::Repeated)
     } else if !visit.may(needed) {
         Err(AccessError::NeedsRole(needed))

@@ -16,7 +16,7 @@ use rustls::pki_types::ServerName;
 
 use super::{AccessError, certificate, guard::header, listener::CONTENT_POLICY, words};
 use crate::{
-    service::{Console, ConsoleState},
+    context::{Console, ConsoleState},
     shared::SharedSettings,
     words::Language,
 };
@@ -122,8 +122,8 @@ pub(super) fn of_cluster(own: &ClusterMembership, shared: &SharedSettings) -> BT
 }
 
 fn is_of_node(console: &Console, node: &str, host: &str) -> bool {
-    let picture = console.picture();
-    let answer = picture.node(node).and_then(|node| node.answer.as_ref());
+    let cluster_status = console.cluster_status();
+    let answer = cluster_status.node(node).and_then(|node| node.answer.as_ref());
     LOOPBACK.contains(&host)
         || node.eq_ignore_ascii_case(host)
         || answer.is_some_and(|answer| answer.about.host.eq_ignore_ascii_case(host))
@@ -140,10 +140,7 @@ pub(super) fn is_console(console: &Console, origin: &str) -> bool {
 }
 
 fn is_virtual(console: &Console, address: IpAddr) -> bool {
-    let picture = console.picture();
-    let modules = picture.modules.iter().filter_map(|module| module.installed.as_ref());
-    let interfaces = modules.flat_map(|module| &module.config.interfaces);
-    interfaces.flat_map(|interface| &interface.addresses).any(|held| held.addr == address)
+    console.cluster_status().modules.iter().any(|module| module.addresses().contains(&address))
 }
 
 pub(super) async fn check(State(console): ConsoleState, request: Request, next: Next) -> Response {

@@ -1,7 +1,7 @@
 //! The port for browsers: TLS, time-outs, and the headers of every answer. [`places`] bounds the
 //! connections. It knows nothing of the console, so that a machine without a cluster can use it.
 
-mod patience;
+mod grace_period;
 pub(super) mod places;
 
 use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
@@ -32,7 +32,7 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
-use self::{patience::ImpatientStream, places::ConnectionPlace};
+use self::{grace_period::ImpatientStream, places::ConnectionPlace};
 use crate::words::Language;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -133,7 +133,7 @@ async fn answer(
     place.await_turn().await;
     request.extensions_mut().insert(place.clone());
     let answered =
-        TowerToHyperService::new(router).call(request.map(Body::new).map(patience::timed));
+        TowerToHyperService::new(router).call(request.map(Body::new).map(grace_period::timed));
     let mut response = answered.await?;
     place.answered();
     for (name, value) in HEADERS {

@@ -21,7 +21,7 @@ use super::{
     listener::places::{ConnectionPlace, ConnectionStanding},
     refusals, secrets,
 };
-use crate::service::Console;
+use crate::{access::AccessState, context::Console};
 
 const FREE_FAILURES: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -94,7 +94,7 @@ async fn await_turn(
     console: &Console,
     place: &ConnectionPlace,
 ) -> Result<OwnedMutexGuard<Failures>, AccessError> {
-    let turn = console.access.passwords.line_up(network(place.address));
+    let turn = console.state::<AccessState>().passwords.line_up(network(place.address));
     let turn = turn.ok_or(AccessError::TooManyAttempts)?;
     place.raise(ConnectionStanding::SigningIn);
     let failures = turn.lock_owned().await;
@@ -127,7 +127,7 @@ async fn identify(console: &Console, name: &str, text: &str) -> Result<KnownPers
     let account = accounts::named(&console.shared, name).ok();
     let hash = account.as_ref().map_or_else(PasswordHash::of_nobody, |one| one.password.clone());
     let matches = {
-        let _turn = console.access.passwords.hashing.lock().await;
+        let _turn = console.state::<AccessState>().passwords.hashing.lock().await;
         hash.matches(text).await
     };
     match account {
@@ -145,7 +145,8 @@ pub(super) async fn check_program(
     name: &str,
     password: &str,
 ) -> Result<KnownPerson, AccessError> {
-    let (checks, turn) = (&console.access.passwords, await_turn(console, place).await?);
+    let (checks, turn) =
+        (&console.state::<AccessState>().passwords, await_turn(console, place).await?);
     let key = blake3::keyed_hash(&checks.key, format!("{name}:{password}").as_bytes());
     let known = held(&checks.remembered).iter().find(|(known, ..)| *known == key).cloned();
     if let Some((_, at, person)) = known

@@ -65,9 +65,10 @@ async fn show(visit: Visit, RawQuery(query): RawQuery) -> Markup {
 }
 
 fn everybody(visit: &Visit) -> Markup {
-    let (l, shared, picture) = (visit.language, &visit.console.shared, visit.console.picture());
+    let (l, shared, cluster_status) =
+        (visit.language, &visit.console.shared, visit.console.cluster_status());
     html! {
-        @for node in picture.nodes.iter().filter(|node| node.silence.is_some()) {
+        @for node in cluster_status.nodes.iter().filter(|node| node.silence.is_some()) {
             (note(Tone::Warn, super::words::unreached(l, &node.name)))
         }
         table.stack {
@@ -79,7 +80,7 @@ fn everybody(visit: &Visit) -> Markup {
                         td { (rights(l, account.role)) }
                         td {
                             a href={ "/people/accounts/" (name) } {
-                                (words::change(l)) span.unseen { " " (name) }
+                                (words::change(l)) span.unobserved { " " (name) }
                             }
                         }
                     }

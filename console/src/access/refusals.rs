@@ -10,7 +10,7 @@ use std::{
 use havre_runtime::{api::routes::Caller, network::transport::visitors::network};
 
 use super::{AccessError, held};
-use crate::service::Console;
+use crate::{access::AccessState, context::Console};
 
 const PERIOD: Duration = Duration::from_secs(3_600);
 const LINES_MAX: u32 = 40;
@@ -46,7 +46,9 @@ pub(super) fn caller(name: &str, address: IpAddr) -> Caller {
 }
 
 pub(super) fn note(console: &Console, name: &str, address: IpAddr, what: &str, why: &AccessError) {
-    let outcome = match held(&console.access.refusals).take(network(address), Instant::now()) {
+    let outcome = match held(&console.state::<AccessState>().refusals)
+        .take(network(address), Instant::now())
+    {
         None => return,
         Some(0) => format!("refused: {why}"),
         Some(count) => format!("refused: {why} ({count} earlier refusals are not listed)"),

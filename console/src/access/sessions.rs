@@ -12,7 +12,7 @@ use std::{
 };
 
 use axum::http::HeaderMap;
-use havre_runtime::network::cluster::ClusterMembership;
+use havre_runtime::{events::time::now_ms, network::cluster::ClusterMembership};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -24,7 +24,8 @@ use super::{
     secrets::{self, ClusterSeal},
 };
 use crate::{
-    service::{Console, now_ms},
+    access::AccessState,
+    context::Console,
     shared::SharedSettings,
     visit::{AccountRole, Visit},
     words::cookie,
@@ -36,7 +37,7 @@ const TIMES_KEY: &str = "sessions";
 const SESSIONS_MAX: usize = 1_024;
 const SESSIONS_OF_ONE_MAX: usize = 64;
 /// Orders of a session that are remembered, to refuse their repetition.
-const ORDERS_MAX: usize = 1_024;
+const COMMANDS_MAX: usize = 1_024;
 const USED_TICKETS_MAX: usize = 1_024;
 const SAVE_PERIOD: Duration = Duration::from_secs(60);
 /// The longest that browsers keep a cookie; each page sets it anew.
@@ -78,7 +79,8 @@ struct SessionTable {
     sessions: BTreeMap<String, BrowserSession>,
     used_tickets: VecDeque<u64>,
     #[serde(skip)]
-    orders: BTreeMap<String, VecDeque<u64>>,
+    #[serde(rename = "orders")]
+    commands: BTreeMap<String, VecDeque<u64>>,
     #[serde(skip)]
     has_changed: bool,
 }
@@ -112,8 +114,8 @@ impl BrowserSession {
 
     /// `None` if it has ended.
     pub(super) fn role(&self, shared: &SharedSettings, now: u64) -> Option<AccountRole> {
-        let unseen_seconds = now.saturating_sub(self.seen_ms) / 1_000;
-        let lasts = unseen_seconds < u64::from(SessionTimes::of(shared).end_seconds);
+        let unobserved_seconds = now.saturating_sub(self.seen_ms) / 1_000;
+        let lasts = unobserved_seconds < u64::from(SessionTimes::of(shared).end_seconds);
         let is_stale = matches!(self.person.proof, PersonProof::Directory { .. })
             && now.abs_diff(self.proven_ms) >= directory::PROOF_LIFE_MS;
         self.person.role(shared).filter(|_| lasts && !is_stale)
@@ -127,25 +129,27 @@ impl FoundSession {
 
     /// Puts off the lock; it never opens it.
     pub(super) fn note_activity(&self, console: &Console) {
-        let mut table = held(&console.access.sessions.table);
+        let mut table = held(&console.state::<AccessState>().sessions.table);
         if let Some(session) = table.sessions.get_mut(&self.id).filter(|_| !self.is_locked) {
             session.active_ms = now_ms();
         }
     }
 
-    pub(super) fn is_new_order(&self, console: &Console, once: &str) -> bool {
-        let mut table = held(&console.access.sessions.table);
-        is_first_use(table.orders.entry(self.id.clone()).or_default(), once, ORDERS_MAX)
+    pub(super) fn is_new_command(&self, console: &Console, once: &str) -> bool {
+        let mut table = held(&console.state::<AccessState>().sessions.table);
+        is_first_use(table.commands.entry(self.id.clone()).or_default(), once, COMMANDS_MAX)
     }
 
     /// The password was given again, which opens the lock.
     pub(super) async fn renew(self, console: &Arc<Console>, person: KnownPerson) {
-        held(&console.access.sessions.table).sessions.insert(self.id, BrowserSession::new(person));
+        held(&console.state::<AccessState>().sessions.table)
+            .sessions
+            .insert(self.id, BrowserSession::new(person));
         save(console).await;
     }
 
     pub(super) async fn end(self, console: &Arc<Console>) {
-        held(&console.access.sessions.table).sessions.remove(&self.id);
+        held(&console.state::<AccessState>().sessions.table).sessions.remove(&self.id);
         save(console).await;
     }
 }
@@ -179,7 +183,11 @@ fn is_first_use(used: &mut VecDeque<u64>, text: &str, kept_max: usize) -> bool {
 }
 
 pub(super) fn is_new_ticket(console: &Console, ticket: &str) -> bool {
-    is_first_use(&mut held(&console.access.sessions.table).used_tickets, ticket, USED_TICKETS_MAX)
+    is_first_use(
+        &mut held(&console.state::<AccessState>().sessions.table).used_tickets,
+        ticket,
+        USED_TICKETS_MAX,
+    )
 }
 
 fn id_of(secret: &str) -> String {
@@ -210,7 +218,7 @@ pub(super) fn of_visit(visit: &Visit) -> Option<FoundSession> {
 }
 
 fn find(console: &Console, id: &str) -> Option<FoundSession> {
-    let (table, now) = (&mut *held(&console.access.sessions.table), now_ms());
+    let (table, now) = (&mut *held(&console.state::<AccessState>().sessions.table), now_ms());
     let session = table.sessions.get_mut(id)?;
     let role = session.role(&console.shared, now)?;
     (session.seen_ms, table.has_changed) = (now, true);
@@ -223,7 +231,7 @@ fn find(console: &Console, id: &str) -> Option<FoundSession> {
 
 /// Returns the value of `Set-Cookie`.
 pub(super) async fn open(console: &Arc<Console>, session: BrowserSession) -> String {
-    let secret = held(&console.access.sessions.table).add(session);
+    let secret = held(&console.state::<AccessState>().sessions.table).add(session);
     save(console).await;
     cookie_line(&console.membership, &secret)
 }
@@ -244,12 +252,12 @@ pub(super) async fn store_first(
 pub(super) async fn start(console: &Arc<Console>) {
     let sealed: String = secrets::load(console.state_dir(), RECORD).await.unwrap_or_default();
     let stored = ClusterSeal::new(&console.membership, PURPOSE).open(&sealed);
-    *held(&console.access.sessions.table) = stored.unwrap_or_default();
+    *held(&console.state::<AccessState>().sessions.table) = stored.unwrap_or_default();
     let console = Arc::clone(console);
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(SAVE_PERIOD).await;
-            if held(&console.access.sessions.table).has_changed {
+            if held(&console.state::<AccessState>().sessions.table).has_changed {
                 save(&console).await;
             }
         }
@@ -258,16 +266,16 @@ pub(super) async fn start(console: &Arc<Console>) {
 
 /// People must get in when the disk is full or hangs, so this neither fails nor waits long.
 async fn save(console: &Arc<Console>) {
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const WAIT_LIMIT: Duration = Duration::from_secs(2);
     let console = Arc::clone(console);
     let saved = tokio::spawn(async move {
-        let state = &console.access.sessions;
+        let state = &console.state::<AccessState>().sessions;
         held(&state.table).has_changed = true;
-        let Ok(_turn) = tokio::time::timeout(PATIENCE, state.saving.lock()).await else { return };
+        let Ok(_turn) = tokio::time::timeout(WAIT_LIMIT, state.saving.lock()).await else { return };
         let sealed = {
             let table = &mut *held(&state.table);
             table.sessions.retain(|_, session| session.role(&console.shared, now_ms()).is_some());
-            table.orders.retain(|id, _| table.sessions.contains_key(id));
+            table.commands.retain(|id, _| table.sessions.contains_key(id));
             table.has_changed = false;
             ClusterSeal::new(&console.membership, PURPOSE).close(&*table)
         };
@@ -276,5 +284,5 @@ async fn save(console: &Arc<Console>) {
             warn!(%error, "the console's sessions are not stored");
         }
     });
-    drop(tokio::time::timeout(PATIENCE, saved).await);
+    drop(tokio::time::timeout(WAIT_LIMIT, saved).await);
 }

@@ -18,13 +18,13 @@ use super::{
     trust, words,
 };
 use crate::{
+    context::ConsoleState,
+    page,
     page::{
-        self,
         answer::{FormAnswer, FormRefusal, FormResult},
         parts::{Tone, note},
     },
     routes::RouteTable,
-    service::ConsoleState,
     visit::{AccountRole, Visit},
     words::Language,
 };
@@ -124,32 +124,6 @@ async fn sign_out(visit: Visit) -> impl IntoResponse {
     visit.console.note(&visit.caller(), "sign out", "done");
     let cookie = sessions::cookie_line(&visit.console.membership, "");
     ([(SET_COOKIE, cookie)], FormAnswer::GoTo("/signin".to_owned()))
-}
-
-/// Who is signed in, for the head of each page; `access.js` opens the dialog.
-pub(crate) fn frame(visit: &Visit) -> Markup {
-    let l = visit.language;
-    let is_locked = sessions::of_visit(visit).is_some_and(|found| found.is_locked);
-    html! {
-        span #person data-region { (visit.name) " (" (visit.role.word()) ")" }
-        button #locked .link type="button" hidden[!is_locked] { (words::buttons_locked(l)) }
-        form #signout method="post" action="/signout" { button.link { (words::sign_out(l)) } }
-        dialog #unlock aria-labelledby="unlock-title" {
-            form.stacked method="post" action="/unlock" {
-                h2 #unlock-title { (words::buttons_locked(l)) }
-                p { (words::been_away(l)) }
-                label {
-                    (words::password_of(l, &visit.name))
-                    input name="password" type="password" autocomplete="off" required;
-                }
-                div.acts {
-                    button.main { (words::unlock(l)) }
-                    button #stay-locked type="button" { (words::only_look(l)) }
-                    button form="signout" { (words::somebody_else(l)) }
-                }
-            }
-        }
-    }
 }
 
 #[cfg(test)]

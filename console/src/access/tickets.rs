@@ -11,6 +11,7 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
     routing::post,
 };
+use havre_runtime::events::time::now_ms;
 use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
@@ -23,13 +24,7 @@ use super::{
     sessions::{self, BrowserSession},
     signin, words,
 };
-use crate::{
-    page,
-    routes::RouteTable,
-    service::{ConsoleState, now_ms},
-    visit::Visit,
-    words::Language,
-};
+use crate::{context::ConsoleState, page, routes::RouteTable, visit::Visit, words::Language};
 
 pub(super) const PATH: &str = "/continue";
 const PURPOSE: &str = "havre console tickets 1";
@@ -71,8 +66,8 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 pub(super) fn issue(visit: &Visit, session: &BrowserSession, node: &str) -> String {
-    let picture = visit.console.picture();
-    let ahead_ms = picture.node(node).and_then(|node| node.answer.as_ref()?.clock_offset_ms);
+    let cluster_status = visit.console.cluster_status();
+    let ahead_ms = cluster_status.node(node).and_then(|node| node.answer.as_ref()?.clock_offset_ms);
     let ticket = Ticket::new(node, ahead_ms.unwrap_or(0), visit.language, session.clone());
     ClusterSeal::new(&visit.console.membership, PURPOSE).close(&ticket)
 }

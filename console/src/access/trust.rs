@@ -16,16 +16,14 @@ use havre_runtime::events::time::date_of;
 use maud::{Markup, html};
 
 use super::{
-    certificate::{self, authority::ConsoleAuthority},
+    certificate::{self, authority::ConsoleCa},
     hosts,
 };
 use crate::{
-    page::{
-        self,
-        parts::{Tone, note},
-    },
+    context::{Console, ConsoleState},
+    page,
+    page::parts::{Tone, note},
     routes::RouteTable,
-    service::{Console, ConsoleState},
     words::Language,
 };
 
@@ -42,7 +40,7 @@ pub(super) fn link(language: Language) -> Markup {
 }
 
 async fn file(State(console): ConsoleState) -> Result<impl IntoResponse, StatusCode> {
-    let authority = ConsoleAuthority::in_force(&console.membership, &console.shared);
+    let authority = ConsoleCa::in_force(&console.membership, &console.shared);
     let headers = [
         (CONTENT_TYPE, "application/x-x509-ca-cert"),
         (CONTENT_DISPOSITION, "attachment; filename=havre-console.crt"),
@@ -51,7 +49,7 @@ async fn file(State(console): ConsoleState) -> Result<impl IntoResponse, StatusC
 }
 
 async fn show(State(console): ConsoleState, l: Language) -> Markup {
-    let authority = ConsoleAuthority::in_force(&console.membership, &console.shared);
+    let authority = ConsoleCa::in_force(&console.membership, &console.shared);
     let content = html! {
         section.card.narrow {
             h1 { (words::title(l)) }
@@ -71,7 +69,7 @@ async fn show(State(console): ConsoleState, l: Language) -> Markup {
     page::bare(l, &words::title(l), content)
 }
 
-fn steps(console: &Console, l: Language, authority: &ConsoleAuthority) -> Markup {
+fn steps(console: &Console, l: Language, authority: &ConsoleCa) -> Markup {
     let systems = [
         ("Windows (Edge, Chrome)", words::windows(l)),
         ("macOS (Safari, Chrome)", words::macos(l)),

@@ -6,11 +6,8 @@ crate::words::words! {
     sign_in() "Sign in" "Se connecter" "Anmelden" "Entrar";
     sign_in_at(node)
         "Sign in at {node}" "Connexion à {node}" "Anmelden bei {node}" "Entrar en {node}";
-    sign_out() "Sign out" "Se déconnecter" "Abmelden" "Salir";
     name() "Name" "Nom" "Name" "Nombre";
     password() "Password" "Mot de passe" "Passwort" "Contraseña";
-    password_of(name)
-        "Password of {name}" "Mot de passe de {name}" "Passwort von {name}" "Contraseña de {name}";
     go_on() "Go on" "Continuer" "Weiter" "Seguir";
     no_accounts()
         "There is no account yet. Make the first one as {ROOT} on this server:"
@@ -22,19 +19,6 @@ crate::words::words! {
         "Mot de passe oublié ? Un admin peut en définir un autre, ou {ROOT} sur ce serveur :"
         "Passwort vergessen? Ein Admin kann ein neues setzen, ebenso {ROOT} auf diesem Server:"
         "¿Olvidó la contraseña? Un admin puede poner otra, y también {ROOT} en este servidor:";
-    buttons_locked()
-        "Buttons are locked" "Les boutons sont verrouillés"
-        "Schaltflächen sind gesperrt" "Los botones están bloqueados";
-    been_away()
-        "You have been away for a while. The picture stays live."
-        "Vous n’avez rien fait depuis un moment. L’affichage reste à jour."
-        "Sie waren eine Weile fort. Die Anzeige bleibt aktuell."
-        "Ha estado ausente un rato. La vista sigue al día.";
-    unlock() "Unlock" "Déverrouiller" "Entsperren" "Desbloquear";
-    only_look() "Only look" "Consulter seulement" "Nur zusehen" "Solo consultar";
-    somebody_else()
-        "I am somebody else" "Je suis quelqu’un d’autre"
-        "Ich bin jemand anderes" "Soy otra persona";
     not_allowed() "Not allowed" "Non autorisé" "Nicht erlaubt" "No permitido";
     use_https()
         "Put https:// in front of the address." "Ajoutez https:// devant l’adresse."

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// How long a verdict must last; a swap passes through others on its way.
 const SETTLED: Duration = Duration::from_secs(5);
 /// The same for one that ends by itself, and the time that a daemon has to find the other nodes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// After this, a verdict that never settles is told as it is.
 const UNREST_MAX: Duration = Duration::from_secs(120);
 /// After so many messages within an hour, there is a pause before each further one.
@@ -34,7 +34,7 @@ impl AlarmLevel {
     }
 
     /// That a repair has begun is no news; that it now needs a person is.
-    pub(super) fn is_news_after(self, told: Self) -> bool {
+    pub(super) fn is_new_after(self, told: Self) -> bool {
         self.protection != told.protection
             || (self.responsible != told.responsible && self.responsible != Responsible::Havre)
     }
@@ -65,7 +65,8 @@ impl ChangeFilter {
     pub(super) fn observe(
         &mut self,
         now: Duration,
-        (level, starts): (AlarmLevel, u64),
+        level: AlarmLevel,
+        starts: u64,
         stored: Option<AlarmLevel>,
     ) -> Option<AlarmNeed> {
         if self.seen.replace((level, starts)) != Some((level, starts)) {
@@ -73,7 +74,7 @@ impl ChangeFilter {
             self.unrest_since.get_or_insert(now);
         }
         let is_calm = level.responsible == Responsible::Nobody;
-        if self.told.is_none() && (is_calm || now >= PATIENCE) {
+        if self.told.is_none() && (is_calm || now >= WAIT_LIMIT) {
             self.told = stored.or(Some(if is_calm { level } else { AlarmLevel::PROTECTED }));
         }
         let is_restless = now - self.unrest_since? >= UNREST_MAX;
@@ -82,8 +83,8 @@ impl ChangeFilter {
             return None;
         }
         let passes = level.responsible == Responsible::Havre;
-        match self.told.map(|told| level.is_news_after(told)) {
-            Some(true) if !passes || has_lasted(PATIENCE) => return Some(AlarmNeed::Tell),
+        match self.told.map(|told| level.is_new_after(told)) {
+            Some(true) if !passes || has_lasted(WAIT_LIMIT) => return Some(AlarmNeed::Tell),
             Some(false) => self.unrest_since = None,
             _ => {}
         }
@@ -128,7 +129,7 @@ mod tests {
         let levels = course.iter().flat_map(|(level, seconds)| vec![*level; *seconds]);
         for (second, level) in (0..).zip(levels) {
             let now = Duration::from_secs(second);
-            let Some(need) = filter.observe(now, (level, 0), stored) else { continue };
+            let Some(need) = filter.observe(now, level, 0, stored) else { continue };
             if failure_at.take_if(|at| *at <= second).is_some() || need == AlarmNeed::Tell {
                 filter.told(now, level);
                 all.push((second, level));

@@ -15,7 +15,7 @@ use super::{
     failure::AlarmFailure, mail::MailTarget, message::AlarmMessage, trap::TrapTarget,
     webhook::WebhookTarget,
 };
-use crate::{service::Console, words::Language};
+use crate::{context::Console, words::Language};
 
 pub(super) const CHANNELS_MAX: usize = 16;
 pub(super) const NAME_CHARS_MAX: usize = 40;

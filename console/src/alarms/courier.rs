@@ -7,22 +7,21 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use havre_core::event::EventLevel;
-use havre_runtime::events::log::{LogEntry, NODE_LOG};
+use havre_runtime::events::{
+    log::{LogEntry, NODE_LOG},
+    time::now_ms,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::{
+    api::DELIVERIES,
     channel,
     failure::AlarmFailure,
-    interface::DELIVERIES,
     outbox::{AlarmDelivery, AlarmLetter, DeliveryStage},
     watcher::told_key,
 };
-use crate::{
-    picture::NodePicture,
-    service::{Console, now_ms},
-    words::Language,
-};
+use crate::{alarms::AlarmState, cluster_status::NodeOverview, context::Console, words::Language};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 const ASKING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -65,7 +64,7 @@ pub(super) async fn work(console: Arc<Console>, receiver: String) {
 }
 
 pub(super) fn next(console: &Console, receiver: &str) -> Option<AlarmLetter> {
-    let outboxes = console.alarms.outboxes();
+    let outboxes = console.state::<AlarmState>().outboxes();
     outboxes.get(receiver)?.letters.iter().find(|letter| letter.delivery.is_open()).cloned()
 }
 
@@ -77,7 +76,7 @@ async fn take_turn(console: &Console, letter: &mut AlarmLetter) -> bool {
         let mut all = of_other_nodes(console, ASKING_TIMEOUT).await;
         let mut rivals = all.iter().filter(|other| other.receiver == letter.delivery.receiver);
         let is_free = rivals.all(|other| other.stage != DeliveryStage::Sending);
-        all.extend(console.alarms.deliveries());
+        all.extend(console.state::<AlarmState>().deliveries());
         let is_needless = letter.delivery.is_needless(&all);
         if is_needless || is_free || begun.elapsed() > YIELDING_MAX {
             return !is_needless;
@@ -89,13 +88,13 @@ async fn take_turn(console: &Console, letter: &mut AlarmLetter) -> bool {
 
 /// The deliveries of the other nodes that answer in time, on this node's clock.
 pub(super) async fn of_other_nodes(console: &Console, limit: Duration) -> Vec<AlarmDelivery> {
-    let picture = console.picture();
-    let others = picture.nodes.iter().filter(|node| node.name != console.own_name());
+    let cluster_status = console.cluster_status();
+    let others = cluster_status.nodes.iter().filter(|node| node.name != console.own_name());
     let asked: Vec<_> = others.map(|node| timeout(limit, of_node(console, node))).collect();
     join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?).flatten().collect()
 }
 
-async fn of_node(console: &Console, node: &NodePicture) -> Option<Vec<AlarmDelivery>> {
+async fn of_node(console: &Console, node: &NodeOverview) -> Option<Vec<AlarmDelivery>> {
     let offset_ms = node.current()?.clock_offset_ms.unwrap_or(0);
     let mut all: Vec<AlarmDelivery> = console.client(&node.name).get(DELIVERIES).await.ok()?;
     all.iter_mut().for_each(|delivery| delivery.correct(offset_ms));
@@ -117,7 +116,7 @@ fn record(console: &Console, letter: &mut AlarmLetter, failure: Option<AlarmFail
         let text = format!("Alarm \"{title}\" to {receiver}: {word}. {why}");
         console.api.log.write(NODE_LOG, LogEntry::of_text(level, "alarm", text.trim_end()));
     }
-    if let Some(outbox) = console.alarms.outboxes().get_mut(receiver) {
+    if let Some(outbox) = console.state::<AlarmState>().outboxes().get_mut(receiver) {
         outbox.counts.sent += u64::from(failure.is_none());
         outbox.counts.failed_attempts += u64::from(failure.is_some());
         outbox.counts.given_up += u64::from(stage == DeliveryStage::GivenUp);
@@ -128,7 +127,7 @@ fn record(console: &Console, letter: &mut AlarmLetter, failure: Option<AlarmFail
 
 fn advance(console: &Console, letter: &mut AlarmLetter, stage: DeliveryStage) {
     (letter.delivery.stage, letter.delivery.stage_ms) = (stage, now_ms());
-    let mut outboxes = console.alarms.outboxes();
+    let mut outboxes = console.state::<AlarmState>().outboxes();
     let Some(outbox) = outboxes.get_mut(&letter.delivery.receiver) else { return };
     if let Some(kept) = outbox.letters.iter_mut().find(|kept| kept.number == letter.number) {
         kept.delivery = letter.delivery.clone();

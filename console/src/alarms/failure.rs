@@ -78,6 +78,6 @@ impl From<AlarmFailure> for RefusedRequest {
             AlarmFailure::NotStored(_) => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::BAD_REQUEST,
         };
-        Self(status, failure.told(Language::En))
+        Self::new(status, failure.told(Language::En))
     }
 }

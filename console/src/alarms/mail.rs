@@ -139,7 +139,7 @@ fn failure(error: smtp::Error) -> AlarmFailure {
     // A failed handshake comes as an error of the connection.
     let cause = std::error::Error::source(&error).and_then(|e| e.downcast_ref::<std::io::Error>());
     let is_handshake = cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::InvalidData);
-    if error.is_tls() || is_handshake || error.to_string().contains("certificate") {
+    if error.is_tls() || is_handshake {
         AlarmFailure::encryption(error)
     } else if error.status().is_some() || error.is_client() {
         AlarmFailure::refused(error)

@@ -3,14 +3,17 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use havre_core::verdict::Protection;
-use havre_runtime::{events::time::stamp, terminal};
+use havre_runtime::{
+    events::time::{now_ms, stamp},
+    terminal,
+};
 use serde::Serialize;
 
 use super::words;
 use crate::{
     access,
-    picture::{ClusterPicture, ModulePicture, sentences},
-    service::{Console, now_ms},
+    cluster_status::{ClusterStatus, ModuleOverview, sentences},
+    context::Console,
     words::Language,
 };
 
@@ -34,10 +37,11 @@ impl AlarmMessage {
     pub(super) fn of(
         console: &Console,
         l: Language,
-        (picture, module): (&ClusterPicture, &ModulePicture),
+        cluster_status: &ClusterStatus,
+        module: &ModuleOverview,
         failure: Option<String>,
     ) -> Self {
-        let said = sentences::of(l, picture, module);
+        let said = sentences::of(l, cluster_status, module);
         let protection = module.verdict.protection;
         let title = match &failure {
             // "Protected" alone would not say why there is a message.

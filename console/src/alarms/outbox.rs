@@ -91,7 +91,7 @@ impl AlarmDelivery {
         });
         let last = sent.clone().max_by_key(|(other, _)| other.stage_ms);
         let knows_level = last.is_some_and(|(last, about)| {
-            let is_same = !own.level.is_news_after(about.level)
+            let is_same = !own.level.is_new_after(about.level)
                 && last.raised_ms.abs_diff(self.raised_ms) < SAME_CHANGE_MS;
             last.node != self.node && (is_same || last.raised_ms > self.raised_ms)
         });

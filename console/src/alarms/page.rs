@@ -4,9 +4,11 @@ use axum::Form;
 use maud::{Markup, html};
 
 use super::{
-    channel::{self, AlarmChannel},
+    api,
+    api::{AlarmsReply, ReceiverName, ShownReceiver},
+    channel,
+    channel::AlarmChannel,
     forms,
-    interface::{self, AlarmsReply, ReceiverName, ShownReceiver},
     outbox::{AlarmDelivery, DeliveryStage},
     words,
 };
@@ -23,7 +25,7 @@ use crate::{
 
 pub(super) async fn show(visit: Visit) -> Markup {
     let (l, console) = (visit.language, &visit.console);
-    let AlarmsReply { receivers, deliveries } = interface::overview(console, l).await;
+    let AlarmsReply { receivers, deliveries } = api::overview(console, l).await;
     let title = page::words::alarms(l);
     let content = html! {
         div { h1 { (title) } p.soft { (words::introduction(l)) } }
@@ -92,9 +94,9 @@ fn card(visit: &Visit, ShownReceiver { name, language, target }: &ShownReceiver)
 pub fn outcome(l: Language, delivery: &AlarmDelivery) -> (Tone, String) {
     let AlarmDelivery { node, receiver, .. } = delivery;
     // Bad news do not look good for having been delivered.
-    let news = delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));
+    let event = delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));
     match (delivery.stage, delivery.failure.as_ref().map(|failure| failure.told(l))) {
-        (DeliveryStage::Sent, _) => (news, words::sent(l, node, receiver)),
+        (DeliveryStage::Sent, _) => (event, words::sent(l, node, receiver)),
         (_, None) => (Tone::Off, words::sending(l, node, receiver)),
         (DeliveryStage::GivenUp, Some(why)) => (Tone::Bad, words::not_sent(l, node, receiver, why)),
         (DeliveryStage::Needless, Some(why)) => {
@@ -113,7 +115,7 @@ pub(super) async fn test(
 }
 
 pub(super) async fn tested(visit: &Visit, name: String, channel: AlarmChannel) -> FormResult {
-    let results = interface::test_everywhere(&visit.console, &visit.caller(), name, channel).await;
+    let results = api::test_everywhere(&visit.console, &visit.caller(), name, channel).await;
     let results = results.map_err(|why| why.told(visit.language))?;
     Ok(FormAnswer::Show(html! {
         @for result in results {

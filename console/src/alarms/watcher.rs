@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use havre_runtime::events::time::now_ms;
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep},
@@ -15,9 +16,10 @@ use super::{
     outbox::{AlarmDelivery, AlarmSubject, SAME_FAILURE_MS},
 };
 use crate::{
+    alarms::AlarmState,
+    cluster_status::{ClusterStatus, ModuleOverview},
+    context::Console,
     history,
-    picture::{ClusterPicture, ModulePicture},
-    service::{Console, now_ms},
 };
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -39,21 +41,21 @@ pub(crate) async fn keep(console: Arc<Console>) {
     let mut couriers: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
     let mut settings = console.shared.changes();
     loop {
-        let (picture, receivers) = (console.picture(), channel::all(&console));
-        console.alarms.outboxes().retain(|name, _| receivers.contains_key(name));
+        let (cluster_status, receivers) = (console.cluster_status(), channel::all(&console));
+        console.state::<AlarmState>().outboxes().retain(|name, _| receivers.contains_key(name));
         if receivers.is_empty() {
             modules.clear();
             settings.changed().await.expect("the console keeps its settings");
             continue;
         }
-        modules.retain(|name, _| picture.module(name).is_some());
-        for module in &picture.modules {
+        modules.retain(|name, _| cluster_status.module(name).is_some());
+        for module in &cluster_status.modules {
             let watched = modules.entry(module.name.clone()).or_insert_with(|| Watched {
                 since: Instant::now(),
                 filter: ChangeFilter::default(),
                 failures_told_ms: now_ms(),
             });
-            watched.look(&console, &picture, module).await;
+            watched.look(&console, &cluster_status, module).await;
         }
         couriers.retain(|_, courier| !courier.is_finished());
         for name in receivers.keys().filter(|name| courier::next(&console, name).is_some()) {
@@ -65,13 +67,19 @@ pub(crate) async fn keep(console: Arc<Console>) {
 }
 
 impl Watched {
-    async fn look(&mut self, console: &Console, picture: &ClusterPicture, module: &ModulePicture) {
+    async fn look(
+        &mut self,
+        console: &Console,
+        cluster_status: &ClusterStatus,
+        module: &ModuleOverview,
+    ) {
         let (name, now, level) =
             (&module.name, self.since.elapsed(), AlarmLevel::of(&module.verdict));
         let serving = module.verdict.serving.iter();
-        let starts = serving.filter_map(|node| Some(picture.status(node, name)?.starts)).sum();
+        let starts =
+            serving.filter_map(|node| Some(cluster_status.status(node, name)?.starts)).sum();
         let stored = console.shared.get(&told_key(name));
-        let Some(need) = self.filter.observe(now, (level, starts), stored) else { return };
+        let Some(need) = self.filter.observe(now, level, starts, stored) else { return };
         let failure = history::failure_after(console, name, self.failures_told_ms).await;
         let incident_ms = failure.as_ref().map(|(began_ms, _)| *began_ms);
         match incident_ms {
@@ -83,10 +91,15 @@ impl Watched {
         for (receiver, channel) in channel::all(console) {
             let l = channel.language;
             let failure = failure.as_ref().map(|(_, texts)| texts[l as usize].clone());
-            let message = AlarmMessage::of(console, l, (picture, module), failure);
+            let message = AlarmMessage::of(console, l, cluster_status, module, failure);
             let about = AlarmSubject { module: name.clone(), level, incident_ms };
             let delivery = AlarmDelivery::new(&receiver, &message, Some(about));
-            console.alarms.outboxes().entry(receiver).or_default().add(delivery, message);
+            console
+                .state::<AlarmState>()
+                .outboxes()
+                .entry(receiver)
+                .or_default()
+                .add(delivery, message);
         }
     }
 }

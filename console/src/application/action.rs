@@ -2,18 +2,18 @@
 //! Whether an order is allowed is the nodes' decision; no rule is repeated here.
 
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{DrainState, Phase, State},
     verdict::{DataChoice, Protection},
 };
-use havre_runtime::api::{client::escaped, order::word_of};
+use havre_runtime::api::{client::escaped, command::word_of};
 use maud::{Markup, html};
 
 use super::{refusal, words};
 use crate::{
-    overview::card,
+    card,
+    cluster_status::{ClusterStatus, ModuleOverview},
     page,
-    picture::{ClusterPicture, ModulePicture},
     visit::{AccountRole, Visit},
 };
 
@@ -33,17 +33,17 @@ pub(crate) enum ActionKind {
 }
 
 /// Each action with its word in paths and its first order.
-const KINDS: [(ActionKind, &str, ModuleOrder); 10] = [
-    (ActionKind::Move, "move", ModuleOrder::Swap),
-    (ActionKind::Restart, "restart", ModuleOrder::Restart),
-    (ActionKind::Start, "start", ModuleOrder::Start),
-    (ActionKind::StartAll, "start-all", ModuleOrder::Start),
-    (ActionKind::Stop, "stop", ModuleOrder::Stop),
-    (ActionKind::StopAll, "stop-all", ModuleOrder::Stop),
-    (ActionKind::ForceStop, "force-stop", ModuleOrder::ForceStop),
-    (ActionKind::CopyAgain, "copy-again", ModuleOrder::Stop),
-    (ActionKind::Drain, "drain", ModuleOrder::Drain { stop: false }),
-    (ActionKind::Undrain, "undrain", ModuleOrder::Undrain),
+const KINDS: [(ActionKind, &str, ModuleCommand); 10] = [
+    (ActionKind::Move, "move", ModuleCommand::Swap),
+    (ActionKind::Restart, "restart", ModuleCommand::Restart),
+    (ActionKind::Start, "start", ModuleCommand::Start),
+    (ActionKind::StartAll, "start-all", ModuleCommand::Start),
+    (ActionKind::Stop, "stop", ModuleCommand::Stop),
+    (ActionKind::StopAll, "stop-all", ModuleCommand::Stop),
+    (ActionKind::ForceStop, "force-stop", ModuleCommand::ForceStop),
+    (ActionKind::CopyAgain, "copy-again", ModuleCommand::Stop),
+    (ActionKind::Drain, "drain", ModuleCommand::Drain { stop: false }),
+    (ActionKind::Undrain, "undrain", ModuleCommand::Undrain),
 ];
 
 impl ActionKind {
@@ -51,11 +51,11 @@ impl ActionKind {
         KINDS.iter().find(|(_, known, _)| *known == word).map(|(kind, ..)| *kind)
     }
 
-    fn row(self) -> &'static (Self, &'static str, ModuleOrder) {
+    fn row(self) -> &'static (Self, &'static str, ModuleCommand) {
         KINDS.iter().find(|(kind, ..)| *kind == self).expect("each kind has its row")
     }
 
-    pub(super) fn order(self) -> ModuleOrder {
+    pub(super) fn command(self) -> ModuleCommand {
         self.row().2
     }
 
@@ -76,8 +76,8 @@ impl ActionKind {
 /// An action as it is offered to one person now.
 pub(crate) struct ActionOffer<'a> {
     visit: &'a Visit,
-    picture: &'a ClusterPicture,
-    module: &'a ModulePicture,
+    cluster_status: &'a ClusterStatus,
+    module: &'a ModuleOverview,
     pub(super) kind: ActionKind,
     /// The server that its words name; empty for an action on all.
     node: &'a str,
@@ -86,30 +86,32 @@ pub(crate) struct ActionOffer<'a> {
 impl<'a> ActionOffer<'a> {
     pub(crate) fn new(
         visit: &'a Visit,
-        picture: &'a ClusterPicture,
-        module: &'a ModulePicture,
+        cluster_status: &'a ClusterStatus,
+        module: &'a ModuleOverview,
         kind: ActionKind,
         node: &'a str,
     ) -> Self {
-        Self { visit, picture, module, kind, node }
+        Self { visit, cluster_status, module, kind, node }
     }
 
     pub(super) fn all(
         visit: &'a Visit,
-        picture: &'a ClusterPicture,
-        module: &'a ModulePicture,
+        cluster_status: &'a ClusterStatus,
+        module: &'a ModuleOverview,
     ) -> Vec<Self> {
         let mut all = Vec::new();
-        let mut offer = |kind, node| all.push(Self::new(visit, picture, module, kind, node));
-        if let Some(reserve) = Self::reserve(module).filter(|_| card::is_mirror(picture, module)) {
+        let mut offer = |kind, node| all.push(Self::new(visit, cluster_status, module, kind, node));
+        if let Some(reserve) =
+            Self::reserve(module).filter(|_| card::is_mirror(cluster_status, module))
+        {
             offer(ActionKind::Move, reserve);
             if module.installed.as_ref().is_some_and(|installed| installed.config.rfs.is_some()) {
                 offer(ActionKind::CopyAgain, reserve);
             }
         }
         for node in &module.members {
-            let status = picture.status(node, &module.name);
-            if card::is_stopped(picture, module, node) {
+            let status = cluster_status.status(node, &module.name);
+            if card::is_stopped(cluster_status, module, node) {
                 offer(ActionKind::Start, node);
                 continue;
             }
@@ -124,19 +126,20 @@ impl<'a> ActionOffer<'a> {
             offer(ActionKind::Stop, node);
             offer(ActionKind::ForceStop, node);
         }
-        let at_rest = module.members.iter().all(|node| card::is_stopped(picture, module, node));
+        let at_rest =
+            module.members.iter().all(|node| card::is_stopped(cluster_status, module, node));
         offer(if at_rest { ActionKind::StartAll } else { ActionKind::StopAll }, "");
         all
     }
 
     /// The server of a pair that does not run the application while the other one does.
-    pub(super) fn reserve(module: &ModulePicture) -> Option<&str> {
+    pub(super) fn reserve(module: &ModuleOverview) -> Option<&str> {
         let [primary] = &module.verdict.serving[..] else { return None };
         module.members.iter().find(|node| *node != primary).map(String::as_str)
     }
 
     /// Whether nothing leads on but a choice of data.
-    pub(crate) fn waits_for_choice(module: &ModulePicture) -> bool {
+    pub(crate) fn waits_for_choice(module: &ModuleOverview) -> bool {
         matches!(module.verdict.choice, Some(DataChoice::FirstStart | DataChoice::Diverged))
     }
 
@@ -162,7 +165,8 @@ impl<'a> ActionOffer<'a> {
             return Some(words::has_changed(l));
         }
         // Only the primary can confirm that it has heard of the stop.
-        let is_mute = |node: &&String| self.picture.status(node, &self.module.name).is_none();
+        let is_mute =
+            |node: &&String| self.cluster_status.status(node, &self.module.name).is_none();
         if self.kind == ActionKind::CopyAgain
             && let Some(node) = self.module.members.iter().find(is_mute)
         {
@@ -171,7 +175,8 @@ impl<'a> ActionOffer<'a> {
         // A secondary that is not stopped as well would take over.
         let is_unasked = |node: &&String| {
             is_mute(node)
-                && card::seen(self.picture, self.module, node).is_some_and(|s| s.0 != State::Stop)
+                && card::seen(self.cluster_status, self.module, node)
+                    .is_some_and(|s| s.0 != State::Stop)
         };
         let unasked = self.nodes().find(is_unasked).filter(|_| self.kind == ActionKind::StopAll);
         let unable = unasked.or_else(|| self.nodes().next().filter(|_| self.takers().is_empty()));
@@ -180,10 +185,10 @@ impl<'a> ActionOffer<'a> {
 
     fn refusal_of(&self, node: &str) -> Option<String> {
         let l = self.visit.language;
-        let Some(status) = self.picture.status(node, &self.module.name) else {
+        let Some(status) = self.cluster_status.status(node, &self.module.name) else {
             return Some(words::does_not_answer(l, node));
         };
-        let known = status.orders.iter().find(|known| known.order == self.kind.order())?;
+        let known = status.commands.iter().find(|known| known.command == self.kind.command())?;
         known.refusal.as_ref().map(|why| refusal::sentence(l, node, why))
     }
 
@@ -222,7 +227,8 @@ impl<'a> ActionOffer<'a> {
         let (l, verdict) = (self.visit.language, &self.module.verdict);
         let others = verdict.serving.iter().filter(|node| *node != self.node).count();
         let follows = |node: &&str| {
-            card::seen(self.picture, self.module, node) == Some((State::Second, Phase::Ready))
+            card::seen(self.cluster_status, self.module, node)
+                == Some((State::Second, Phase::Ready))
         };
         match (others, Self::reserve(self.module).filter(follows)) {
             (0, Some(other)) if verdict.protection == Protection::Protected => {
@@ -236,7 +242,7 @@ impl<'a> ActionOffer<'a> {
     }
 
     pub(super) fn command(&self) -> String {
-        let (name, word) = (&self.module.name, word_of(self.kind.order()));
+        let (name, word) = (&self.module.name, word_of(self.kind.command()));
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let hosts = match self.node {
             "" => "\"*\"".to_owned(),

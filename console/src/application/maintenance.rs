@@ -6,20 +6,21 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use anyhow::Result;
 use axum::{Form, extract::Path};
 use havre_core::{checks_record::MaintenanceSwitch, status::ModuleStatus};
+use havre_runtime::events::time::now_ms;
 use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
 use super::words;
 use crate::{
-    overview::card,
+    card,
+    cluster_status::{ClusterStatus, ModuleOverview},
+    context::Console,
+    page,
     page::{
-        self,
         answer::{FormAnswer, FormResult},
         parts::{Tone, fact, moment},
     },
-    picture::{ClusterPicture, ModulePicture},
-    service::{Console, now_ms},
     visit::{AccountRole, Visit},
 };
 
@@ -70,11 +71,15 @@ pub(crate) fn notice(visit: &Visit, module: &str) -> Markup {
     last.map(|ms| fact(Tone::Warn, until(ms))).unwrap_or_default()
 }
 
-pub(super) fn section(visit: &Visit, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+pub(super) fn section(
+    visit: &Visit,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
     let (l, name, may) = (visit.language, &module.name, visit.may(AccountRole::Control));
     let path = format!("/modules/{name}/maintenance");
     let is_paused = |node: &&String| {
-        picture.status(node, name).is_some_and(|status| !switched_off(status).is_empty())
+        cluster_status.status(node, name).is_some_and(|status| !switched_off(status).is_empty())
     };
     let paused: Vec<&String> = module.members.iter().filter(is_paused).collect();
     let until = |node: &str| match visit.console.shared.get::<Pause>(&key(name, node)) {
@@ -95,7 +100,7 @@ pub(super) fn section(visit: &Visit, picture: &ClusterPicture, module: &ModulePi
             }
             @if may {
                 form.stacked method="post" action=(path) {
-                    @if card::is_mirror(picture, module) {
+                    @if card::is_mirror(cluster_status, module) {
                         label.choice {
                             input type="checkbox" name="failover";
                             (words::no_takeover(l))
@@ -120,10 +125,10 @@ pub(super) async fn begin(
     Path(name): Path<String>,
     Form(form): Form<MaintenanceForm>,
 ) -> FormResult {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let module = picture.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let module = cluster_status.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
     for node in &module.members {
-        let Some(status) = picture.status(node, &name) else { continue };
+        let Some(status) = cluster_status.status(node, &name) else { continue };
         let paused = pause(&visit, node, status, &form).await;
         paused.map_err(|error| words::not_done(l, node, error))?;
     }
@@ -151,10 +156,10 @@ async fn pause(
 }
 
 pub(super) async fn end(visit: Visit, Path(name): Path<String>) -> FormResult {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let module = picture.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let module = cluster_status.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
     for node in &module.members {
-        let Some(switches) = picture.status(node, &name).map(switched_off) else {
+        let Some(switches) = cluster_status.status(node, &name).map(switched_off) else {
             // A silent node ends it when it is back.
             let (shared, key) = (&visit.console.shared, key(&name, node));
             if let Some(pause) = shared.get::<Pause>(&key) {
@@ -196,7 +201,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
         for pause in console.shared.under::<Pause>(PREFIX).into_values() {
             let delay = if pause.node == console.own_name() { 0 } else { DEPUTY_DELAY_MS };
             if now_ms() >= pause.until_ms + delay
-                && console.picture().status(&pause.node, &pause.module).is_some()
+                && console.cluster_status().status(&pause.node, &pause.module).is_some()
                 && let Err(error) = pause.end(&console, "end of maintenance").await
             {
                 debug!(module = pause.module, node = pause.node, %error, "maintenance goes on");

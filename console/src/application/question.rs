@@ -8,7 +8,7 @@ use axum::{
     extract::{Path, Query},
     response::{IntoResponse, Response},
 };
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_runtime::node::daemon::STOP_TIMEOUT;
 use maud::html;
 use serde::Deserialize;
@@ -18,13 +18,13 @@ use super::{
     words,
 };
 use crate::{
-    history, orders,
+    cluster_status::{ClusterStatus, ModuleOverview},
+    commands, history,
     page::{
         self, Screen,
         answer::{FormAnswer, FormResult, not_found},
         parts::{Tone, command, note},
     },
-    picture::{ClusterPicture, ModulePicture},
     visit::Visit,
 };
 
@@ -45,17 +45,17 @@ pub(super) struct ActionConsent {
 }
 
 /// What the consequences of an action depend on.
-fn situation(module: &ModulePicture) -> String {
+fn situation(module: &ModuleOverview) -> String {
     format!("{} {}", module.verdict.protection.word(), module.verdict.serving.join(" "))
 }
 
 fn offered<'a>(
     visit: &'a Visit,
-    picture: &'a ClusterPicture,
+    cluster_status: &'a ClusterStatus,
     (name, word): &(String, String),
     query: &'a ActionQuery,
-) -> Option<(&'a ModulePicture, ActionOffer<'a>)> {
-    let (module, kind) = (picture.module(name)?, ActionKind::named(word)?);
+) -> Option<(&'a ModuleOverview, ActionOffer<'a>)> {
+    let (module, kind) = (cluster_status.module(name)?, ActionKind::named(word)?);
     let node = match &query.node {
         _ if kind.is_for_all() => "",
         Some(node) => module.members.contains(node).then_some(node)?,
@@ -64,7 +64,7 @@ fn offered<'a>(
         }
         None => return None,
     };
-    Some((module, ActionOffer::new(visit, picture, module, kind, node)))
+    Some((module, ActionOffer::new(visit, cluster_status, module, kind, node)))
 }
 
 pub(super) async fn ask(
@@ -72,13 +72,13 @@ pub(super) async fn ask(
     Path(path): Path<(String, String)>,
     Query(query): Query<ActionQuery>,
 ) -> Response {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let Some((module, offer)) = offered(&visit, &picture, &path, &query) else {
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let Some((module, offer)) = offered(&visit, &cluster_status, &path, &query) else {
         return not_found(&visit, &format!("{}/{}", path.0, path.1));
     };
     let is_brief = matches!(offer.kind, ActionKind::Move | ActionKind::Restart);
     let gaps: Vec<Duration> = match is_brief {
-        true => history::recent_gaps(&visit.console, &module.name, offer.kind.order()).await,
+        true => history::recent_gaps(&visit.console, &module.name, offer.kind.command()).await,
         false => Vec::new(),
     };
     let gaps: Vec<String> = gaps.into_iter().map(|gap| l.span(gap)).collect();
@@ -112,8 +112,8 @@ pub(super) async fn answered(
     Query(query): Query<ActionQuery>,
     Form(consent): Form<ActionConsent>,
 ) -> FormResult {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let (module, offer) = offered(&visit, &picture, &path, &query)
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let (module, offer) = offered(&visit, &cluster_status, &path, &query)
         .ok_or_else(|| page::words::not_found(l, format!("{}/{}", path.0, path.1)))?;
     let is_stale = consent.situation.is_some_and(|asked| asked != situation(module));
     if let Some(why) = is_stale.then(|| words::has_changed(l)).or_else(|| offer.refusal()) {
@@ -126,12 +126,14 @@ pub(super) async fn answered(
 }
 
 async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<String>) -> FormResult {
-    let then = (kind == ActionKind::CopyAgain).then_some(ModuleOrder::Second { full_resync: true });
-    for order in [kind.order()].into_iter().chain(then) {
-        if Some(order) == then && !have_stopped(&visit, &name, &nodes).await {
+    let then =
+        (kind == ActionKind::CopyAgain).then_some(ModuleCommand::Second { full_resync: true });
+    for command in [kind.command()].into_iter().chain(then) {
+        if Some(command) == then && !have_stopped(&visit, &name, &nodes).await {
             return Err(words::still_stopping(visit.language, nodes.join(", ")).into());
         }
-        let outcomes = orders::give(&visit.console, &visit.caller(), &name, order, &nodes).await;
+        let outcomes =
+            commands::give(&visit.console, &visit.caller(), &name, command, &nodes).await;
         let refusals: Vec<String> = (outcomes.into_iter())
             .filter_map(|one| Some(words::not_done(visit.language, one.node, one.error?)))
             .collect();
@@ -144,9 +146,10 @@ async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<Stri
 
 /// Waits until the primary has heard of the stop: an earlier start would only call the stop off.
 async fn have_stopped(visit: &Visit, name: &str, nodes: &[String]) -> bool {
-    let mut pictures = visit.console.pictures.subscribe();
-    let heard = pictures.wait_for(|picture| {
-        let statuses = picture.nodes.iter().filter_map(|node| picture.status(&node.name, name));
+    let mut status_updates = visit.console.status_updates.subscribe();
+    let heard = status_updates.wait_for(|cluster_status| {
+        let statuses =
+            cluster_status.nodes.iter().filter_map(|node| cluster_status.status(&node.name, name));
         let alone = statuses.filter(|status| !status.lineage.peer_in_sync);
         let mut peers = alone.flat_map(|status| &status.peers);
         peers.any(|peer| nodes.contains(&peer.name) && matches!(peer.state, Some((State::Stop, _))))

@@ -1,24 +1,26 @@
 //! Why a node would not carry out an order, in words for the console.
 
-use havre_core::status::OrderRefusal;
+use havre_core::status::CommandRefusal;
 
 use crate::words::Language;
 
-pub(super) fn sentence(l: Language, node: &str, refusal: &OrderRefusal) -> String {
+pub(super) fn sentence(l: Language, node: &str, refusal: &CommandRefusal) -> String {
     match refusal {
-        OrderRefusal::Started(..) | OrderRefusal::StartedAndWaits | OrderRefusal::StopFirst(..) => {
-            started(l, node)
+        CommandRefusal::Started(..)
+        | CommandRefusal::StartedAndWaits
+        | CommandRefusal::StopFirst(..) => started(l, node),
+        CommandRefusal::PrimaryElsewhere(other) => started(l, other),
+        CommandRefusal::StoppedAlready | CommandRefusal::Stopped => stopped(l, node),
+        CommandRefusal::NobodyToFollow(other) => stopped(l, other),
+        CommandRefusal::NotReady(..) | CommandRefusal::NotUp(..) => not_running(l, node),
+        CommandRefusal::InconsistentCopy | CommandRefusal::NoRolesToSwap(..) => {
+            not_up_to_date(l, node)
         }
-        OrderRefusal::PrimaryElsewhere(other) => started(l, other),
-        OrderRefusal::StoppedAlready | OrderRefusal::Stopped => stopped(l, node),
-        OrderRefusal::NobodyToFollow(other) => stopped(l, other),
-        OrderRefusal::NotReady(..) | OrderRefusal::NotUp(..) => not_running(l, node),
-        OrderRefusal::HalfCopied | OrderRefusal::NoRolesToSwap(..) => not_up_to_date(l, node),
-        OrderRefusal::NotAFarm | OrderRefusal::NoPrimary => other_kind(l),
-        OrderRefusal::NotAMember => no_member(l, node),
-        OrderRefusal::NoSharedAddress => balanced_elsewhere(l, node),
-        OrderRefusal::DrainedAlready | OrderRefusal::NotDrained => so_already(l),
-        OrderRefusal::NobodyElse => nobody_else(l, node),
+        CommandRefusal::NotAFarm | CommandRefusal::NoPrimary => other_kind(l),
+        CommandRefusal::NotAMember => no_member(l, node),
+        CommandRefusal::NoSharedAddress => balanced_elsewhere(l, node),
+        CommandRefusal::DrainedAlready | CommandRefusal::NotDrained => so_already(l),
+        CommandRefusal::NobodyElse => nobody_else(l, node),
     }
 }
 

@@ -7,8 +7,8 @@ use maud::{Markup, html};
 
 use super::words;
 use crate::{
+    cluster_status::{ClusterStatus, ModuleOverview},
     page::parts::{Tone, fact, moment},
-    picture::{ClusterPicture, ModulePicture},
     words::Language,
 };
 
@@ -26,12 +26,17 @@ fn label(l: Language, name: &ResourceName) -> Option<String> {
     })
 }
 
-pub(super) fn table(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
-    let statuses = module.members.iter().filter_map(|node| picture.status(node, &module.name));
+pub(super) fn table(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
+    let statuses =
+        module.members.iter().filter_map(|node| cluster_status.status(node, &module.name));
     let resources = statuses.flat_map(|status| &status.checks.resources);
     let rows: BTreeSet<_> =
         resources.filter_map(|found| Some((label(l, &found.name)?, &found.name))).collect();
-    let witness = |node: &String| picture.node(node)?.current()?.snapshot.node.witness;
+    let witness = |node: &String| cluster_status.node(node)?.current()?.snapshot.node.witness;
     let unknown = || fact(Tone::Off, words::not_known(l));
     html! {
         h2 { (words::watched(l)) }
@@ -41,7 +46,7 @@ pub(super) fn table(l: Language, picture: &ClusterPicture, module: &ModulePictur
                 tr {
                     th scope="row" { (label) }
                     @for node in &module.members {
-                        @let found = finding(l, picture, module, node, name);
+                        @let found = finding(l, cluster_status, module, node, name);
                         td data-l=(node) { (found.unwrap_or_else(unknown)) }
                     }
                 }
@@ -66,14 +71,14 @@ pub(super) fn table(l: Language, picture: &ClusterPicture, module: &ModulePictur
 
 fn finding(
     l: Language,
-    picture: &ClusterPicture,
-    module: &ModulePicture,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
     node: &str,
     name: &ResourceName,
 ) -> Option<Markup> {
-    let resources = &picture.status(node, &module.name)?.checks.resources;
+    let resources = &cluster_status.status(node, &module.name)?.checks.resources;
     let found = resources.iter().find(|found| found.name == *name)?;
-    let since = moment(picture.node(node)?.current()?.wall_ms(found.since));
+    let since = moment(cluster_status.node(node)?.current()?.wall_ms(found.since));
     Some(match found.state {
         ResourceState::Up => fact(Tone::Ok, words::in_order(l)),
         ResourceState::Down => {

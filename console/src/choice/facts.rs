@@ -22,8 +22,8 @@ use tracing::warn;
 
 use super::scan::{CopyContent, CopyScan};
 use crate::{
+    context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
-    service::{Console, ConsoleState},
     visit::AccountRole,
 };
 
@@ -96,17 +96,18 @@ pub(super) fn routes(table: &mut RouteTable) {
     let summary = "What this node's copy of a mirror holds, and when it worked alone.";
     let operation =
         ApiOperation::get("/api/v1/copies/{name}", summary).open_to(AccountRole::Monitor);
-    table.interface(operation.answers::<CopyFacts>(), get(tell));
+    table.api(operation.answers::<CopyFacts>(), get(tell));
 }
 
 async fn tell(
     Shared(console): ConsoleState,
     Path(name): Path<String>,
 ) -> Result<Json<CopyFacts>, RefusedRequest> {
-    let installed = console.picture().module(&name).and_then(|module| module.installed.clone());
+    let installed =
+        console.cluster_status().module(&name).and_then(|module| module.installed.clone());
     let Some(rfs) = installed.as_ref().and_then(|module| module.config.rfs.as_ref()) else {
         let text = format!("no module \"{name}\" replicates files here");
-        return Err(RefusedRequest(StatusCode::NOT_FOUND, text));
+        return Err(RefusedRequest::new(StatusCode::NOT_FOUND, text));
     };
     let history = tokio::task::spawn_blocking(move || CopyHistory::read(&console, &name));
     let history = history.await.unwrap_or_default();

@@ -18,28 +18,28 @@ use super::{
     words,
 };
 use crate::{
+    cluster_status::{ClusterStatus, sentences},
     page::{
         self, Screen,
         answer::not_found,
         parts::{Tone, banner, fact, moment, note},
     },
-    picture::{ClusterPicture, sentences},
     visit::Visit,
     words::Language,
 };
 
 pub(super) async fn show(visit: Visit, Path(name): Path<String>, headers: HeaderMap) -> Response {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let Some(module) = picture.module(&name) else { return not_found(&visit, &name) };
-    let open = OpenChoice::of(&picture, &name);
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
+    let open = OpenChoice::of(&cluster_status, &name);
     let title = if open.is_some() { words::title(l, &name) } else { words::no_choice(l, &name) };
     // A page that keeps itself current takes only regions: no files are counted for it.
     let form = match open.as_ref().filter(|_| !headers.contains_key("havre-refresh")) {
-        Some(open) => form(&visit, open, &cards(&visit, &picture, open).await),
+        Some(open) => form(&visit, open, &cards(&visit, &cluster_status, open).await),
         None => html! { p { a.btn href="/" { (page::words::overview(l)) } } },
     };
     let tone = if open.is_some() { Tone::Warn } else { Tone::Off };
-    let cause = sentences::of(l, &picture, module).cause;
+    let cause = sentences::of(l, &cluster_status, module).cause;
     let content = html! {
         div #situation data-region { (banner(tone, &title, cause)) }
         (form)
@@ -97,16 +97,22 @@ fn consequence(l: Language, kind: DataChoice) -> String {
     match kind {
         DataChoice::FirstStart => words::other_replaced(l),
         DataChoice::Diverged => words::other_kept_aside(l),
-        DataChoice::HalfCopy => format!("{} {}", words::may_be_damaged(l), words::other_loses(l)),
+        DataChoice::InconsistentCopy => {
+            format!("{} {}", words::may_be_damaged(l), words::other_loses(l))
+        }
         DataChoice::LostServer => format!("{} {}", words::only_if_lost(l), words::other_loses(l)),
         DataChoice::NoQuorum => format!("{} {}", words::only_if_off(l), words::other_loses(l)),
     }
 }
 
-async fn cards(visit: &Visit, picture: &ClusterPicture, open: &OpenChoice<'_>) -> Vec<Markup> {
+async fn cards(
+    visit: &Visit,
+    cluster_status: &ClusterStatus,
+    open: &OpenChoice<'_>,
+) -> Vec<Markup> {
     join_all(open.copies.map(|(node, status)| async move {
         let l = visit.language;
-        let offset = picture.node(node).and_then(|node| node.current()?.clock_offset_ms);
+        let offset = cluster_status.node(node).and_then(|node| node.current()?.clock_offset_ms);
         let known = match status {
             Some(status) => {
                 let facts = facts::of(&visit.console, node, open.module).await.ok();

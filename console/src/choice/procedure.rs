@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use havre_core::{
     config::edit,
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     generation::CopyState,
     status::{ModuleStatus, Phase, State, WaitReason},
 };
@@ -21,7 +21,7 @@ use thiserror::Error;
 use tokio::time::sleep;
 
 use super::OpenChoice;
-use crate::{service::Console, settings::claim::HeldClaims, words::Language};
+use crate::{context::Console, settings::claim::HeldClaims, words::Language};
 
 /// More than a script and its forced repetition may take by default.
 const STEP_LIMIT: Duration = Duration::from_mins(11);
@@ -192,13 +192,14 @@ impl<'a> Steps<'a> {
             }
             // An order is judged by heartbeats, which may be behind the answers.
             self.until(keep, |own| !hears_primary(own)).await?;
-            self.give(keep, ModuleOrder::Prim { full_resync: false, force: chosen.force }).await?;
+            self.give(keep, ModuleCommand::Prim { full_resync: false, force: chosen.force })
+                .await?;
         }
         let serves = |own: &ModuleStatus| is_primary(own.state) && own.phase == Phase::Ready;
         match self.until(keep, serves).await {
             // If the witness does not grant the lease, the secondary's vote does.
             Err(ChoiceFailure::Stuck { state: State::Wait, .. }) if restores => {
-                self.give(other, ModuleOrder::Second { full_resync: false }).await?;
+                self.give(other, ModuleCommand::Second { full_resync: false }).await?;
                 return self.until(keep, serves).await.and(outcome);
             }
             started => started?,
@@ -207,21 +208,21 @@ impl<'a> Steps<'a> {
             let unheard = |own: &ModuleStatus| own.peers.iter().all(|peer| peer.state.is_none());
             self.until(other, |own| hears_primary(own) || unheard(own)).await?;
             // Not `start`: while the network is cut, that would make it primary again.
-            self.give(other, ModuleOrder::Second { full_resync: false }).await?;
+            self.give(other, ModuleCommand::Second { full_resync: false }).await?;
         }
         outcome
     }
 
     async fn stop(&self, node: &str) -> Result<(), ChoiceFailure> {
         if self.status(node).await?.state != State::Stop {
-            self.give(node, ModuleOrder::Stop).await?;
+            self.give(node, ModuleCommand::Stop).await?;
         }
         self.until(node, |own| own.state == State::Stop).await
     }
 
-    async fn give(&self, node: &str, order: ModuleOrder) -> Result<(), ChoiceFailure> {
+    async fn give(&self, node: &str, command: ModuleCommand) -> Result<(), ChoiceFailure> {
         let client = self.console.client(node).on_behalf(&self.caller.0);
-        let given = client.give(&self.chosen.module, order, None).await;
+        let given = client.give(&self.chosen.module, command, None).await;
         given.map_err(|error| ChoiceFailure::Request(node.to_owned(), error))
     }
 

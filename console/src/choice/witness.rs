@@ -6,18 +6,21 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use havre_core::verdict::VerdictAdvice;
 use maud::{Markup, html};
 
 use super::{procedure::ChosenData, words};
 use crate::{
     access,
+    card::{
+        self,
+        witness::{is_switched_off, path_of},
+    },
+    cluster_status::{ClusterStatus, ModuleOverview},
     page::{
         self, Screen,
         answer::{FormResult, not_found},
         parts::{Tone, fact, note},
     },
-    picture::{ClusterPicture, ModulePicture, sentences},
     routes::RouteTable,
     visit::{AccountRole, Visit},
     words::Language,
@@ -30,69 +33,61 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, PATH, post(restore));
 }
 
-fn path_of(module: &ModulePicture) -> String {
-    format!("/modules/{}/witness", module.name)
+/// Why the witness cannot be switched on now.
+enum WitnessObstacle {
+    NotSwitchedOff,
+    NoPrimary,
+    NodeDown(String),
+    WitnessDown,
 }
 
-fn is_switched_off(module: &ModulePicture) -> bool {
-    module.verdict.advice.contains(&VerdictAdvice::WitnessSwitchedOff)
-}
-
-/// The link to this page, while the witness is switched off.
-pub(crate) fn offer(l: Language, module: &ModulePicture) -> Markup {
-    html! {
-        @if is_switched_off(module) {
-            a.btn.main href=(path_of(module)) { (words::use_witness(l)) }
+impl WitnessObstacle {
+    fn sentence(&self, l: Language) -> String {
+        match self {
+            Self::NotSwitchedOff => words::witness_not_off(l),
+            Self::NoPrimary => words::needs_primary(l),
+            Self::NodeDown(node) => words::needs_server(l, node),
+            Self::WitnessDown => words::needs_witness(l),
         }
     }
 }
 
-/// The same with its reason, for a page that does not show the verdict's advice.
-pub(crate) fn notice(l: Language, module: &ModulePicture) -> Markup {
-    html! {
-        @if is_switched_off(module) {
-            (note(Tone::Warn, sentences::advice(l, &VerdictAdvice::WitnessSwitchedOff)))
-            div.acts { (offer(l, module)) }
-        }
-    }
-}
-
-/// The steps, or a sentence that says why they are not possible now.
+/// The steps that switch the witness on again.
 fn steps(
-    l: Language,
-    picture: &ClusterPicture,
-    module: &ModulePicture,
-) -> Result<ChosenData, String> {
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Result<ChosenData, WitnessObstacle> {
     if !is_switched_off(module) {
-        return Err(words::witness_not_off(l));
+        return Err(WitnessObstacle::NotSwitchedOff);
     }
     // The node that serves has the latest data, and stays the primary.
-    let [primary] = &module.verdict.serving[..] else { return Err(words::needs_primary(l)) };
-    let silent = module.members.iter().find(|node| picture.status(node, &module.name).is_none());
+    let [primary] = &module.verdict.serving[..] else { return Err(WitnessObstacle::NoPrimary) };
+    let silent =
+        module.members.iter().find(|node| cluster_status.status(node, &module.name).is_none());
     if let Some(node) = silent {
-        return Err(words::needs_server(l, node));
+        return Err(WitnessObstacle::NodeDown(node.clone()));
     }
     // A node knows of the witness only while one of its modules uses it.
-    let mut answers = module.members.iter().filter_map(|node| picture.node(node)?.current());
+    let mut answers = module.members.iter().filter_map(|node| cluster_status.node(node)?.current());
     if answers.any(|said| said.snapshot.node.witness == Some(false)) {
-        return Err(words::needs_witness(l));
+        return Err(WitnessObstacle::WitnessDown);
     }
     let secondary = module.members.iter().find(|node| *node != primary);
-    let secondary = secondary.ok_or_else(|| words::needs_primary(l))?;
+    let secondary = secondary.ok_or(WitnessObstacle::NoPrimary)?;
     Ok(ChosenData::with_witness_again(&module.name, primary, secondary))
 }
 
 async fn show(visit: Visit, Path(name): Path<String>) -> Response {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let Some(module) = picture.module(&name) else { return not_found(&visit, &name) };
-    let title = words::use_witness(l);
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
+    let title = card::words::use_witness(l);
     let content = html! {
         form.card method="post" action=(path_of(module)) {
             h1 { (name) ": " (title) }
             div #witness .stacked data-region {
-                @match steps(l, &picture, module) {
+                @match steps(&cluster_status, module) {
                     Ok(steps) => (question(&visit, module, &steps)),
-                    Err(obstacle) => (note(Tone::Warn, obstacle)),
+                    Err(obstacle) => (note(Tone::Warn, obstacle.sentence(l))),
                 }
             }
             div.answer {}
@@ -101,13 +96,13 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Application, &title, content).into_response()
 }
 
-fn question(visit: &Visit, module: &ModulePicture, steps: &ChosenData) -> Markup {
+fn question(visit: &Visit, module: &ModuleOverview, steps: &ChosenData) -> Markup {
     let (l, allowed) = (visit.language, visit.may(AccountRole::Admin));
     html! {
         (fact(Tone::Warn, words::witness_restored(l, &steps.keep, &steps.other)))
         div.acts {
             @if steps.keep == visit.console.own_name() {
-                button.danger disabled[!allowed] { (words::use_witness(l)) }
+                button.danger disabled[!allowed] { (card::words::use_witness(l)) }
             } @else {
                 @let console = access::url_of(&visit.console, &steps.keep);
                 a.btn.main href={ (console) (path_of(module)) } {
@@ -122,9 +117,9 @@ fn question(visit: &Visit, module: &ModulePicture, steps: &ChosenData) -> Markup
 }
 
 async fn restore(visit: Visit, Path(name): Path<String>) -> FormResult {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let module = picture.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
-    let steps = steps(l, &picture, module)?;
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let module = cluster_status.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
+    let steps = steps(&cluster_status, module).map_err(|obstacle| obstacle.sentence(l))?;
     // The settings come from this node, and only the primary's are known to be the latest.
     if steps.keep != visit.console.own_name() {
         return Err(words::has_changed(l).into());

@@ -146,9 +146,6 @@ words! {
         "Esto desactiva el testigo para esta aplicación en el servidor elegido. Cuando vuelvan el \
          testigo y el otro servidor, el resumen ofrece usarlo de nuevo; hasta entonces, el otro \
          servidor espera.";
-    use_witness()
-        "Use the witness again" "Réactiver le témoin" "Den Zeugen wieder verwenden"
-        "Usar de nuevo el testigo";
     witness_restored(primary, secondary)
         "The application is restarted on {primary}, and users wait meanwhile. {secondary} gets the \
          settings and the data of {primary}."

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::{
     story::ModuleStory,
-    timeline::{MarkKind, NodeActivity},
+    timeline::{DirtyRegionKind, NodeActivity},
     words,
 };
 use crate::{page::parts::clock, words::Language};
@@ -27,7 +27,7 @@ struct Stretch {
 
 pub(super) fn of(l: Language, story: &ModuleStory, time: Range<u64>) -> Markup {
     let changes = story.marks.iter().filter_map(|mark| match mark.kind {
-        MarkKind::Becomes(activity) => Some((mark.at_ms, mark.node, activity)),
+        DirtyRegionKind::Becomes(activity) => Some((mark.at_ms, mark.node, activity)),
         _ => None,
     });
     let moments: BTreeSet<u64> = changes.clone().map(|change| change.0).collect();

@@ -12,13 +12,13 @@ use serde::Serialize;
 pub(super) use self::cause::IncidentCause;
 use super::{
     story::StoryEvidence,
-    timeline::{MarkKind, NodeActivity, TimelineMark},
+    timeline::{DirtyRegionKind, NodeActivity, TimelineMark},
 };
 
 /// Time, beyond the heartbeats' time-out, within which two signs have one cause.
 const SAME_CAUSE_MS: u64 = 3_000;
 /// Time within which one person's stops of several nodes are one order.
-const SAME_ORDER_MS: u64 = 120_000;
+const SAME_COMMAND_MS: u64 = 120_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -80,9 +80,9 @@ pub(super) fn cut(evidence: &StoryEvidence, marks: &[TimelineMark]) -> Vec<Incid
             cutter.struck(mark, cause);
         }
         match mark.kind {
-            MarkKind::Becomes(activity) => cutter.becomes(mark, activity),
-            MarkKind::Logs(place) => cutter.logs(evidence.events[place].kind()),
-            MarkKind::UnheardBy(_) | MarkKind::Restarts => {}
+            DirtyRegionKind::Becomes(activity) => cutter.becomes(mark, activity),
+            DirtyRegionKind::Logs(place) => cutter.logs(evidence.events[place].kind()),
+            DirtyRegionKind::UnheardBy(_) | DirtyRegionKind::Restarts => {}
         }
     }
     cutter.incidents
@@ -111,17 +111,17 @@ struct Cutter<'a> {
 impl Cutter<'_> {
     fn cause_of(&self, mark: &TimelineMark) -> Option<IncidentCause> {
         match mark.kind {
-            MarkKind::Logs(place) => cause::of(self.evidence, &self.evidence.events[place]),
+            DirtyRegionKind::Logs(place) => cause::of(self.evidence, &self.evidence.events[place]),
             // A node that was out of service may come and go.
             _ if self.doing[mark.node] >= NodeActivity::Stopped => None,
-            MarkKind::Becomes(NodeActivity::Silent) => {
+            DirtyRegionKind::Becomes(NodeActivity::Silent) => {
                 Some(if self.has_log(mark) { IncidentCause::Failed } else { IncidentCause::Silent })
             }
-            MarkKind::Becomes(_) => None,
-            MarkKind::UnheardBy(other) => {
+            DirtyRegionKind::Becomes(_) => None,
+            DirtyRegionKind::UnheardBy(other) => {
                 Some(IncidentCause::Unheard { by: self.evidence.name(other).to_owned() })
             }
-            MarkKind::Restarts => Some(IncidentCause::Restarted),
+            DirtyRegionKind::Restarts => Some(IncidentCause::Restarted),
         }
     }
 
@@ -132,29 +132,29 @@ impl Cutter<'_> {
         let present = self.doing.iter().filter(|doing| **doing != NodeActivity::Silent).count();
         let was_timed = self.evidence.timeout_ms > 0 && present > 1;
         let precision = match cause {
-            IncidentCause::Ordered { .. } => WaitPrecision::Measured,
+            IncidentCause::Commanded { .. } => WaitPrecision::Measured,
             IncidentCause::Silent | IncidentCause::Failed if was_timed => WaitPrecision::About,
             _ => WaitPrecision::AtLeast,
         };
         if let Some(open) = self.incidents.last_mut().filter(|last| last.ended_ms.is_none()) {
             let age = mark.at_ms - open.began_ms;
             let is_young = age < self.evidence.timeout_ms + SAME_CAUSE_MS;
-            let is_like = open.cause == cause && age < SAME_ORDER_MS;
+            let is_like = open.cause == cause && age < SAME_COMMAND_MS;
             if is_like && !open.nodes.contains(&name) && open.taken_over_by.is_none() {
                 return open.nodes.push(name);
             }
             // Corrected clocks are off by milliseconds: a swap that the secondary was told may seem
             // to follow the primary's stop.
-            let is_its_order = open.cause == IncidentCause::Ceased
+            let is_its_command = open.cause == IncidentCause::Ceased
                 && age < SAME_CAUSE_MS
-                && matches!(cause, IncidentCause::Ordered { action: ModuleAction::Swap, .. });
+                && matches!(cause, IncidentCause::Commanded { action: ModuleAction::Swap, .. });
             let explains = is_young && open.cause.is_symptom() && cause.is_failure();
-            if is_its_order || explains && !cause.is_symptom() {
+            if is_its_command || explains && !cause.is_symptom() {
                 (open.cause, open.nodes, open.precision) = (cause, vec![name], precision);
                 return;
             }
             let is_blow = match cause {
-                IncidentCause::RightLost => runs && !is_young,
+                IncidentCause::LeaseLost => runs && !is_young,
                 IncidentCause::Unheard { .. } | IncidentCause::SplitBrain => false,
                 _ => runs && !cause.is_symptom(),
             };
@@ -234,7 +234,7 @@ impl Cutter<'_> {
             }
             // A primary that is stopping may still acknowledge changes.
             (Some(EventKind::ReplicationLost { .. }), _) => self.left_equal = false,
-            (Some(EventKind::RightObtained { epoch: Some(_) }), _) => {
+            (Some(EventKind::LeaseObtained { epoch: Some(_) }), _) => {
                 let is_forced = self.claim == Claim::Forced;
                 self.claim = if is_forced { Claim::Forced } else { Claim::Witnessed };
             }

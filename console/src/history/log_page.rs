@@ -4,7 +4,7 @@ use axum::{
     extract::Query,
     response::{IntoResponse, Response},
 };
-use havre_runtime::{api::client::escaped, terminal};
+use havre_runtime::{api::client::escaped, events::time::now_ms, terminal};
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -15,8 +15,9 @@ use super::{
     words,
 };
 use crate::{
-    page::{self, Screen, answer::not_found, parts::moment},
-    service::now_ms,
+    history::HistoryState,
+    page,
+    page::{Screen, answer::not_found, parts::moment},
     visit::Visit,
     words::Language,
 };
@@ -38,8 +39,9 @@ pub(super) struct LogPageQuery {
 }
 
 pub(super) async fn show(visit: Visit, Query(query): Query<LogPageQuery>) -> Response {
-    let (l, console, picture) = (visit.language, &visit.console, visit.console.picture());
-    let Some(module) = picture.module(&query.module) else {
+    let (l, console, cluster_status) =
+        (visit.language, &visit.console, visit.console.cluster_status());
+    let Some(module) = cluster_status.module(&query.module) else {
         return not_found(&visit, &query.module);
     };
     let part = LogQuestion {
@@ -50,8 +52,9 @@ pub(super) async fn show(visit: Visit, Query(query): Query<LogPageQuery>) -> Res
         before: query.before,
         search: query.search.trim().chars().take(SEARCH_CHARS_MAX).collect(),
     };
-    console.history.searches.forget_unused();
-    let logs = story::copies(console, &console.history.searches, module, &part).await;
+    console.state::<HistoryState>().searches.forget_unused();
+    let logs =
+        story::copies(console, &console.state::<HistoryState>().searches, module, &part).await;
     let mut lines = story::merged(&logs);
     lines.drain(..lines.len().saturating_sub(LINES_MAX));
     let older = (lines.len() == LINES_MAX).then(|| older_path(&query, &lines));

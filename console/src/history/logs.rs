@@ -14,7 +14,7 @@ use havre_runtime::{
     },
     events::{
         log::{LogEntry, LogSelection},
-        time::ms_of_stamp,
+        time::{ms_of_stamp, now_ms},
     },
 };
 use tokio::{
@@ -22,7 +22,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::service::{Console, now_ms};
+use crate::context::Console;
 
 /// Copies that one cache keeps; the one that was not asked for longest makes room.
 const COPIES_MAX: usize = 256;
@@ -34,8 +34,8 @@ const ADDED_TO: Duration = Duration::from_secs(60);
 const OVERLAP_MS: u64 = 5_000;
 const BEHIND_MS_MAX: u64 = 4_000;
 /// Time from a question until pages go on without its answer.
-const PATIENCE_OWN: Duration = Duration::from_secs(2);
-const PATIENCE_OTHER: Duration = Duration::from_millis(400);
+const WAIT_LIMIT_OWN: Duration = Duration::from_secs(2);
+const WAIT_LIMIT_OTHER: Duration = Duration::from_millis(400);
 
 /// A part of a log; its moments are on this node's clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,30 +112,32 @@ pub(super) struct LogCache(Mutex<BTreeMap<(String, LogQuestion), Slot>>);
 impl LogCache {
     /// What a node has, or else what it had when it last answered.
     pub(super) async fn get(&self, console: &Console, node: &str, part: &LogQuestion) -> LogCopy {
-        let (slot, picture) = (self.slot(node, part), console.picture());
-        let Some(answer) = picture.node(node).and_then(|node| node.current()) else {
+        let (slot, cluster_status) = (self.slot(node, part), console.cluster_status());
+        let Some(answer) = cluster_status.node(node).and_then(|node| node.current()) else {
             return LogCopy { is_current: false, ..slot.borrow().clone() };
         };
         let is_own = node == console.own_name();
-        let patience = if is_own { PATIENCE_OWN } else { PATIENCE_OTHER };
+        let grace_period = if is_own { WAIT_LIMIT_OWN } else { WAIT_LIMIT_OTHER };
         let begun = Instant::now();
         // The first round may only see the end of a question that is older than the last change.
         for _ in 0..2 {
             let is_due = slot.send_if_modified(|copy| {
-                let fresh = |(at, revision)| revision >= picture.revision && begun < at + FRESH;
+                let fresh =
+                    |(at, revision)| revision >= cluster_status.revision && begun < at + FRESH;
                 if copy.is_awaited || copy.asked.is_some_and(fresh) {
                     return false;
                 }
-                (copy.is_awaited, copy.asked) = (true, Some((Instant::now(), picture.revision)));
+                (copy.is_awaited, copy.asked) =
+                    (true, Some((Instant::now(), cluster_status.revision)));
                 copy.offset_ms = if is_own { Some(0) } else { answer.clock_offset_ms };
                 true
             });
             if is_due {
                 tokio::spawn(ask(console.client(node), part.clone(), slot.clone()));
             }
-            let limit = slot.borrow().asked.map_or(begun, |(at, _)| at) + patience;
-            let mut news = slot.subscribe();
-            let is_late = timeout_at(limit, news.wait_for(|copy| !copy.is_awaited)).await.is_err();
+            let limit = slot.borrow().asked.map_or(begun, |(at, _)| at) + grace_period;
+            let mut event = slot.subscribe();
+            let is_late = timeout_at(limit, event.wait_for(|copy| !copy.is_awaited)).await.is_err();
             if is_late {
                 return LogCopy { is_current: false, ..slot.borrow().clone() };
             }

@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use havre_core::event::EventKind;
-use havre_runtime::api::client::escaped;
+use havre_runtime::{api::client::escaped, events::time::now_ms};
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -19,13 +19,13 @@ use super::{
     words,
 };
 use crate::{
+    cluster_status::sentences,
+    page,
     page::{
-        self, Screen,
+        Screen,
         answer::not_found,
         parts::{Tone, clock, fact, moment, note},
     },
-    picture::sentences,
-    service::now_ms,
     visit::Visit,
     words::Language,
 };
@@ -47,9 +47,9 @@ pub(super) struct IncidentQuery {
 }
 
 pub(super) async fn show(visit: Visit, Query(query): Query<IncidentQuery>) -> Response {
-    let (l, picture) = (visit.language, visit.console.picture());
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let title = page::words::history(l);
-    let name = query.module.or_else(|| Some(picture.modules.first()?.name.clone()));
+    let name = query.module.or_else(|| Some(cluster_status.modules.first()?.name.clone()));
     let Some(name) = name else {
         let content = html! { div #history data-region { h1 { (words::nothing_yet(l)) } } };
         return page::whole(&visit, Screen::History, &title, content).into_response();
@@ -62,7 +62,8 @@ pub(super) async fn show(visit: Visit, Query(query): Query<IncidentQuery>) -> Re
     let chosen = (0..story.incidents.len()).min_by_key(distance);
     let is_lively = story.logs.iter().any(|log| !log.is_current)
         || story.evidence.events.last().is_some_and(|last| last.at_ms + LIVELY_MS > now_ms());
-    let mut names: Vec<&String> = picture.modules.iter().map(|module| &module.name).collect();
+    let mut names: Vec<&String> =
+        cluster_status.modules.iter().map(|module| &module.name).collect();
     names.sort();
     let members = story.evidence.members.iter().map(|member| &member.name);
     let content = html! {
@@ -131,7 +132,8 @@ fn heading(l: Language, story: &ModuleStory, place: usize) -> Markup {
 }
 
 fn steps(visit: &Visit, story: &ModuleStory, place: usize) -> Markup {
-    let (l, picture, module) = (visit.language, visit.console.picture(), &story.evidence.module);
+    let (l, cluster_status, module) =
+        (visit.language, visit.console.cluster_status(), &story.evidence.module);
     let Range { start, end } = telling::time_of(story, place);
     let mut log = format!("{}&after={}", log_path(module), start.saturating_sub(CONTEXT_MS));
     if let Some(before) = end.checked_add(CONTEXT_MS) {
@@ -160,8 +162,8 @@ fn steps(visit: &Visit, story: &ModuleStory, place: usize) -> Markup {
                 @if steps.len() == STEPS_MAX { li { "…" a href=(log) { (words::everything(l)) } } }
                 @if let Some(ended) = story.incidents[place].ended_ms {
                     li { (time(ended)) strong { (fact(Tone::Ok, words::all_in_service(l))) } }
-                } @else if let Some(now) = picture.module(module).filter(|_| end == u64::MAX) {
-                    @let text = html! { a href="/" { (sentences::of(l, &picture, now).headline) } };
+                } @else if let Some(now) = cluster_status.module(module).filter(|_| end == u64::MAX) {
+                    @let text = html! { a href="/" { (sentences::of(l, &cluster_status, now).headline) } };
                     li { strong { (words::now(l)) } (fact(Tone::of_module(now), text)) }
                 }
             }

@@ -17,8 +17,8 @@ use super::{
     timeline::{self, TimelineMark},
 };
 use crate::{
-    picture::{ClusterPicture, ModulePicture},
-    service::Console,
+    cluster_status::{ClusterStatus, ModuleOverview},
+    context::Console,
 };
 
 /// Events and commands of each node that a story is made of; a takeover is about fifty events.
@@ -113,14 +113,14 @@ impl ModuleStory {
 
 /// `None` if there is no such module.
 pub(super) async fn of(console: &Console, name: &str) -> Option<Arc<ModuleStory>> {
-    let (picture, state) = (console.picture(), &console.history);
-    let module = picture.module(name)?;
+    let (cluster_status, state) = (console.cluster_status(), console.state::<HistoryState>());
+    let module = cluster_status.module(name)?;
     let part = |route, count| LogQuestion { route, events_only: true, count, ..Default::default() };
     let events = part(log_route(name), EVENTS_MAX);
-    let orders = part("commands".to_owned(), COMMANDS_MAX);
+    let module_commands = part("commands".to_owned(), COMMANDS_MAX);
     let (logs, commands) = join(
         copies(console, &state.sources, module, &events),
-        copies(console, &state.sources, module, &orders),
+        copies(console, &state.sources, module, &module_commands),
     )
     .await;
     let mut stories = state.stories.lock().unwrap_or_else(PoisonError::into_inner);
@@ -128,11 +128,11 @@ pub(super) async fn of(console: &Console, name: &str) -> Option<Arc<ModuleStory>
         old.len() == new.len() && old.iter().zip(new).all(|(old, new)| old.is_same(new))
     };
     if !stories.get(name).is_some_and(|s| same(&s.logs, &logs) && same(&s.commands, &commands)) {
-        let evidence = evidence(console, &picture, module, &logs, &commands);
+        let evidence = evidence(console, &cluster_status, module, &logs, &commands);
         let marks = timeline::marks(&evidence);
         let incidents = incident::cut(&evidence, &marks);
         let story = ModuleStory { evidence, marks, incidents, logs, commands };
-        stories.retain(|name, _| picture.module(name).is_some());
+        stories.retain(|name, _| cluster_status.module(name).is_some());
         stories.insert(name.to_owned(), Arc::new(story));
     }
     stories.get(name).cloned()
@@ -146,7 +146,7 @@ pub(super) fn log_route(module: &str) -> String {
 pub(super) async fn copies(
     console: &Console,
     cache: &LogCache,
-    module: &ModulePicture,
+    module: &ModuleOverview,
     part: &LogQuestion,
 ) -> Vec<LogCopy> {
     join_all(module.members.iter().map(|node| cache.get(console, node, part))).await
@@ -165,8 +165,8 @@ pub(super) fn merged(logs: &[LogCopy]) -> Vec<StoryEntry> {
 
 fn evidence(
     console: &Console,
-    picture: &ClusterPicture,
-    module: &ModulePicture,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
     logs: &[LogCopy],
     commands: &[LogCopy],
 ) -> StoryEvidence {
@@ -181,7 +181,8 @@ fn evidence(
         Some(farm) => Some(farm.follower_timeout()),
         None => config.heart.heartbeats.iter().map(|beat| beat.timing.timeout).max(),
     });
-    let mut said = module.members.iter().filter_map(|node| picture.status(node, &module.name));
+    let mut said =
+        module.members.iter().filter_map(|node| cluster_status.status(node, &module.name));
     StoryEvidence {
         module: module.name.clone(),
         members: module.members.iter().zip(logs).map(member).collect(),

@@ -81,13 +81,13 @@ fn cause_told(l: Language, cause: &IncidentCause, node: &str) -> String {
         IncidentCause::Failed => words::failed(l, node),
         IncidentCause::Unheard { by } => words::unheard(l, node.min(by), node.max(by)),
         IncidentCause::Restarted => words::began_anew(l, node),
-        IncidentCause::Ordered { action, person: None } => deed(l, *action, node),
-        IncidentCause::Ordered { action, person: Some(person) } => {
-            words::ordered(l, deed(l, *action, node), person)
+        IncidentCause::Commanded { action, person: None } => deed(l, *action, node),
+        IncidentCause::Commanded { action, person: Some(person) } => {
+            words::commanded(l, deed(l, *action, node), person)
         }
         IncidentCause::Found { action, what } => words::found(l, deed(l, *action, node), what),
         IncidentCause::Ceased => words::ceased(l, node),
-        IncidentCause::RightLost => words::right_lost(l, node),
+        IncidentCause::LeaseLost => words::lease_lost(l, node),
         IncidentCause::ReplicationLost => words::replication_lost(l, node),
         IncidentCause::SplitBrain => words::split_brain(l),
     }
@@ -152,7 +152,7 @@ fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(To
                 (Tone::Bad, words::hears_not(l, node, other, link))
             }
         }
-        EventKind::RightObtained { epoch: Some(_) } => (Tone::Ok, words::right_given(l, node)),
+        EventKind::LeaseObtained { epoch: Some(_) } => (Tone::Ok, words::lease_given(l, node)),
         EventKind::AddressChanged { held: true } => (Tone::Ok, words::takes_address(l, node)),
         EventKind::AddressChanged { held: false } => (Tone::Ok, words::leaves_address(l, node)),
         EventKind::ScriptStarted { script } => match script.split(' ').next()? {
@@ -174,7 +174,9 @@ fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(To
         EventKind::ShareChanged { group, share } => {
             (Tone::Ok, words::takes_share(l, node, (u32::from(*share) * 100 + 128) / 256, group))
         }
-        EventKind::KeptAside(kept) => (Tone::Warn, words::kept_aside(l, node, &kept.place)),
+        EventKind::QuarantinedFiles(kept) => {
+            (Tone::Warn, words::quarantined_folders(l, node, &kept.place))
+        }
         EventKind::ResourceChanged { resource, state: ResourceState::Down, detail, .. }
             if !detail.is_empty() =>
         {

@@ -47,7 +47,7 @@ impl NodeActivity {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MarkKind {
+pub(super) enum DirtyRegionKind {
     Becomes(NodeActivity),
     /// It lives, and that node does not hear it.
     UnheardBy(usize),
@@ -61,7 +61,7 @@ pub(super) enum MarkKind {
 pub(super) struct TimelineMark {
     pub(super) at_ms: u64,
     pub(super) node: usize,
-    pub(super) kind: MarkKind,
+    pub(super) kind: DirtyRegionKind,
 }
 
 /// In the order of time.
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
     fn read(&mut self, place: usize, event: &'a StoryEntry) {
         let StoryEntry { at_ms, node, .. } = *event;
         let Some(kind) = event.kind() else { return };
-        self.mark(at_ms, node, MarkKind::Logs(place));
+        self.mark(at_ms, node, DirtyRegionKind::Logs(place));
         match kind {
             EventKind::StateChanged { .. } if self.restarts_next(node, place) => {
                 self.restarted(place);
@@ -169,17 +169,17 @@ impl<'a> Reader<'a> {
         let last_heard = last_heard.map_or(at_ms.saturating_sub(timeout), |event| event.at_ms);
         let meanwhile = at_ms.saturating_sub(timeout / 2)..at_ms + timeout + ECHO_MS;
         if self.logs(other, meanwhile) && !self.restarts_next(other, place) {
-            self.mark(last_heard, other, MarkKind::UnheardBy(node));
+            self.mark(last_heard, other, DirtyRegionKind::UnheardBy(node));
         } else if !self.silent.contains(&node) && self.silent.insert(other) {
             let since = last_heard.max(self.last[other].0);
-            self.mark(since, other, MarkKind::Becomes(NodeActivity::Silent));
+            self.mark(since, other, DirtyRegionKind::Becomes(NodeActivity::Silent));
         }
     }
 
     /// When all nodes lose power, none notes the silence of the others.
     fn restarted(&mut self, place: usize) {
         let StoryEntry { at_ms, node, .. } = self.evidence.events[place];
-        self.mark(at_ms, node, MarkKind::Restarts);
+        self.mark(at_ms, node, DirtyRegionKind::Restarts);
         let was_away = self.silent.contains(&node);
         let was_in_service = !was_away && self.last[node].1 < NodeActivity::Stopped;
         let echo = self.evidence.timeout_ms + ECHO_MS;
@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
             } else if was_away && self.restarts_next(other, place) {
                 // It died while this node was away.
                 self.silent.insert(other);
-                self.mark(at_ms, other, MarkKind::Becomes(NodeActivity::Silent));
+                self.mark(at_ms, other, DirtyRegionKind::Becomes(NodeActivity::Silent));
             }
         }
     }
@@ -211,10 +211,10 @@ impl<'a> Reader<'a> {
     fn becomes(&mut self, at_ms: u64, node: usize, activity: NodeActivity) {
         self.last[node] = (at_ms, activity);
         self.silent.remove(&node);
-        self.mark(at_ms, node, MarkKind::Becomes(activity));
+        self.mark(at_ms, node, DirtyRegionKind::Becomes(activity));
     }
 
-    fn mark(&mut self, at_ms: u64, node: usize, kind: MarkKind) {
+    fn mark(&mut self, at_ms: u64, node: usize, kind: DirtyRegionKind) {
         self.marks.push(TimelineMark { at_ms, node, kind });
     }
 }

@@ -20,7 +20,7 @@ crate::words::words! {
     ceased(node)
         "The application stopped on {node}" "L’application s’est arrêtée sur {node}"
         "Die Anwendung wurde auf {node} beendet" "La aplicación se detuvo en {node}";
-    right_lost(node)
+    lease_lost(node)
         "{node} lost the right to run the application"
         "{node} a perdu le droit d’exécuter l’application"
         "{node} hat das Recht verloren, die Anwendung auszuführen"
@@ -38,7 +38,7 @@ crate::words::words! {
     took_over(cause, node)
         "{cause}; {node} took over" "{cause} ; {node} a pris le relais"
         "{cause}; {node} hat übernommen" "{cause}; {node} tomó el relevo";
-    ordered(deed, person)
+    commanded(deed, person)
         "{deed}, ordered by {person}" "{deed}, à la demande de {person}"
         "{deed}, veranlasst von {person}" "{deed}, por orden de {person}";
     found(deed, what)
@@ -127,7 +127,7 @@ crate::words::words! {
         "{node} n’entend plus {other} sur le réseau « {link} »."
         "{node} hört {other} im Netz „{link}“ nicht mehr."
         "{node} ya no oye a {other} en la red «{link}».";
-    right_given(node)
+    lease_given(node)
         "{node} obtains the right to run the application."
         "{node} obtient le droit d’exécuter l’application."
         "{node} erhält das Recht, die Anwendung auszuführen."
@@ -164,7 +164,7 @@ crate::words::words! {
         "{node} prend {percent} % des clients ({group})."
         "{node} übernimmt {percent} % der Clients ({group})."
         "{node} atiende al {percent} % de los clientes ({group}).";
-    kept_aside(node, place)
+    quarantined_folders(node, place)
         "{node} keeps its differing files in {place}."
         "{node} conserve ses fichiers divergents dans {place}."
         "{node} bewahrt seine abweichenden Dateien in {place} auf."

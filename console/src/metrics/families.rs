@@ -41,7 +41,7 @@ families! {
     ResyncSize = havre_resync_size_bytes(module)
         "Estimated size of a running resynchronisation, on the primary.";
     ResyncDone = havre_resync_done_bytes(module) "How much of that is compared or copied.";
-    KeptAside = havre_kept_aside_directories(module) "Unacknowledged quarantine folders.";
+    QuarantinedFiles = havre_kept_aside_directories(module) "Unacknowledged quarantine folders.";
     ResourceUp = havre_resource_up(module, resource)
         "Whether a resource, as that of a checker, is up; absent while not known.";
     ChecksOn = havre_checks_enabled(module) "0 while checkers or errd are switched off.";

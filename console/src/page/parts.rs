@@ -7,7 +7,7 @@ use havre_runtime::events::time::stamp;
 use maud::{Markup, PreEscaped, Render, html};
 
 use super::words;
-use crate::{picture::ModulePicture, words::Language};
+use crate::{cluster_status::ModuleOverview, words::Language};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tone {
@@ -29,7 +29,7 @@ impl Tone {
     }
 
     /// A protected application stays amber until its quarantined files are acknowledged.
-    pub(crate) fn of_module(module: &ModulePicture) -> Self {
+    pub(crate) fn of_module(module: &ModuleOverview) -> Self {
         match Self::of(module.verdict.protection) {
             Self::Ok if module.quarantined_files() > 0 => Self::Warn,
             tone => tone,

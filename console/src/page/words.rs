@@ -56,4 +56,20 @@ crate::words::words! {
     may_only_look()
         "Your account may only look." "Votre compte ne permet que de consulter."
         "Ihr Konto darf nur zusehen." "Su cuenta solo permite consultar.";
+    been_away()
+        "You have been away for a while. The picture stays live."
+        "Vous n’avez rien fait depuis un moment. L’affichage reste à jour."
+        "Sie waren eine Weile fort. Die Anzeige bleibt aktuell."
+        "Ha estado ausente un rato. La vista sigue al día.";
+    buttons_locked()
+        "Buttons are locked" "Les boutons sont verrouillés"
+        "Schaltflächen sind gesperrt" "Los botones están bloqueados";
+    only_look() "Only look" "Consulter seulement" "Nur zusehen" "Solo consultar";
+    password_of(name)
+        "Password of {name}" "Mot de passe de {name}" "Passwort von {name}" "Contraseña de {name}";
+    sign_out() "Sign out" "Se déconnecter" "Abmelden" "Salir";
+    somebody_else()
+        "I am somebody else" "Je suis quelqu’un d’autre"
+        "Ich bin jemand anderes" "Soy otra persona";
+    unlock() "Unlock" "Déverrouiller" "Entsperren" "Desbloquear";
 }

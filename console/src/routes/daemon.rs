@@ -32,7 +32,7 @@ pub(super) fn operations() -> Vec<ApiOperation> {
             .query::<routes::ExplainQuery>()
             .answers::<ExplainReply>(),
         post("/api/v1/modules/{name}/{order}", "Gives an order to this node.")
-            .query::<routes::OrderQuery>(),
+            .query::<routes::CommandQuery>(),
         post("/api/v1/modules/{name}/resource", "Sets a resource.")
             .query::<checks::ResourceQuery>(),
         post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")

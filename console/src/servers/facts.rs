@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::{process::Command, time::timeout};
 
 use crate::{
+    context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
-    service::{Console, ConsoleState},
 };
 
 const PATH: &str = "/api/v1/machine";
@@ -62,8 +62,8 @@ impl MachineCache {
 }
 
 pub(super) fn known(console: &Arc<Console>) -> BTreeMap<String, KnownFacts> {
-    let mut all = console.machines.lock();
-    for node in &console.picture().nodes {
+    let mut all = console.state::<MachineCache>().lock();
+    for node in &console.cluster_status().nodes {
         let known = all.entry(node.name.clone()).or_default();
         if node.current().is_none() {
             (known.facts, known.fetched) = (None, None);
@@ -78,13 +78,13 @@ pub(super) fn known(console: &Arc<Console>) -> BTreeMap<String, KnownFacts> {
 async fn fetch(console: Arc<Console>, node: String) {
     let facts = console.client(&node).get(PATH).await.ok();
     let known = KnownFacts { facts, is_fetching: false, fetched: Some(Instant::now()) };
-    console.machines.lock().insert(node, known);
+    console.state::<MachineCache>().lock().insert(node, known);
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
     let operation =
         ApiOperation::get(PATH, "Room on this node's disks, and its certificate's end.");
-    table.interface(operation.answers::<MachineFacts>(), get(own));
+    table.api(operation.answers::<MachineFacts>(), get(own));
 }
 
 async fn own(State(console): ConsoleState) -> Json<MachineFacts> {
@@ -93,7 +93,7 @@ async fn own(State(console): ConsoleState) -> Json<MachineFacts> {
     let mut facts = MachineFacts { state: None, data: BTreeMap::new(), certificate_end_s };
     let measure = async {
         facts.state = room(&console, console.state_dir()).await;
-        for module in &console.picture().modules {
+        for module in &console.cluster_status().modules {
             let rfs = module.installed.as_ref().and_then(|own| own.config.rfs.as_ref());
             let directories = rfs.iter().flat_map(|rfs| &rfs.directories);
             let mut folders: Vec<_> = directories.map(|one| one.dir.clone()).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use havre_runtime::api::remote::ADMIN_PORT_DEFAULT;
 
 use super::{hearing::heard_by, words};
-use crate::{page::parts::Tone, picture::ClusterPicture, service::Console, words::Language};
+use crate::{cluster_status::ClusterStatus, context::Console, page::parts::Tone, words::Language};
 
 /// The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,10 +24,10 @@ pub(super) enum ServerFinding<'a> {
 }
 
 /// Never empty.
-pub(super) fn all(picture: &ClusterPicture) -> BTreeSet<ServerFinding<'_>> {
-    let heard: Vec<_> = picture.nodes.iter().map(heard_by).collect();
+pub(super) fn all(cluster_status: &ClusterStatus) -> BTreeSet<ServerFinding<'_>> {
+    let heard: Vec<_> = cluster_status.nodes.iter().map(heard_by).collect();
     let mut found = BTreeSet::new();
-    for node in &picture.nodes {
+    for node in &cluster_status.nodes {
         let links = heard.iter().filter_map(|heard| heard.get(&*node.name)).flatten();
         match node.current() {
             Some(said) if said.snapshot.node.witness == Some(false) => {
@@ -45,7 +45,7 @@ pub(super) fn all(picture: &ClusterPicture) -> BTreeSet<ServerFinding<'_>> {
         let lost = links.filter(|(_, arrives)| !**arrives);
         found.extend(lost.map(|(network, _)| ServerFinding::NotHeard { network }));
     }
-    if picture.nodes.len() < 2 {
+    if cluster_status.nodes.len() < 2 {
         found.insert(ServerFinding::SingleServer);
     } else if found.is_empty() {
         found.insert(ServerFinding::AllAnswer);

@@ -8,8 +8,8 @@ use maud::{Markup, html};
 
 use super::words;
 use crate::{
+    cluster_status::{ClusterStatus, NodeOverview},
     page::parts::{Tone, fact, moment},
-    picture::{ClusterPicture, NodePicture},
     words::Language,
 };
 
@@ -17,7 +17,7 @@ use crate::{
 /// common one are not in it.
 pub(super) type HeardPeers<'a> = BTreeMap<&'a str, BTreeMap<&'a str, bool>>;
 
-pub(super) fn heard_by(node: &NodePicture) -> HeardPeers<'_> {
+pub(super) fn heard_by(node: &NodeOverview) -> HeardPeers<'_> {
     let mut heard = HeardPeers::new();
     let modules = node.current().into_iter().flat_map(|said| &said.snapshot.node.modules);
     for peer in modules.flat_map(|module| &module.peers) {
@@ -28,16 +28,16 @@ pub(super) fn heard_by(node: &NodePicture) -> HeardPeers<'_> {
     heard
 }
 
-pub(super) fn render(l: Language, picture: &ClusterPicture) -> Markup {
+pub(super) fn render(l: Language, cluster_status: &ClusterStatus) -> Markup {
     html! {
         section.card {
             h2 { (words::who_hears_whom(l)) }
-            div.columns { @for node in &picture.nodes { (statement(l, picture, node)) } }
+            div.columns { @for node in &cluster_status.nodes { (statement(l, cluster_status, node)) } }
         }
     }
 }
 
-fn statement(l: Language, picture: &ClusterPicture, node: &NodePicture) -> Markup {
+fn statement(l: Language, cluster_status: &ClusterStatus, node: &NodeOverview) -> Markup {
     let heard = heard_by(node);
     html! {
         div.srv data-node=(node.name) {
@@ -60,7 +60,7 @@ fn statement(l: Language, picture: &ClusterPicture, node: &NodePicture) -> Marku
                 })
                 @for module in &said.snapshot.node.modules {
                     @if let Some(progress) = module.resync { (copying(l, &module.name, progress)) }
-                    @let cause = picture.module(&module.name).map(|module| &module.verdict.cause);
+                    @let cause = cluster_status.module(&module.name).map(|module| &module.verdict.cause);
                     @if cause == Some(&VerdictCause::TwoPrimaries) {
                         (fact(Tone::Bad, html! {
                             (words::runs_apart(l, &module.name)) " "

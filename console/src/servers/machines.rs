@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use havre_runtime::events::time::date_of;
+use havre_runtime::events::time::{date_of, now_ms};
 use maud::{Markup, html};
 
 use super::{
@@ -10,9 +10,8 @@ use super::{
     words,
 };
 use crate::{
+    cluster_status::{ClusterStatus, NodeAnswer},
     page::parts::{Tone, fact},
-    picture::{ClusterPicture, NodeAnswer},
-    service::now_ms,
     words::Language,
 };
 
@@ -26,7 +25,7 @@ const CERTIFICATE_WARNING_S: u64 = 180 * 86_400;
 pub(super) fn render(
     l: Language,
     own: &str,
-    picture: &ClusterPicture,
+    cluster_status: &ClusterStatus,
     known: &BTreeMap<String, KnownFacts>,
 ) -> Markup {
     let heads = [words::version(l), words::clock(l), words::room(l), words::certificate(l)];
@@ -36,7 +35,7 @@ pub(super) fn render(
                 th scope="col" { (words::server(l)) }
                 @for head in &heads { th scope="col" { (head) } }
             } }
-            @for node in &picture.nodes {
+            @for node in &cluster_status.nodes {
                 @let facts = known.get(&node.name).and_then(|known| known.facts.as_ref());
                 @let cells = [
                     node.current().map(|said| version(l, own, said)),

@@ -10,7 +10,7 @@ use havre_runtime::{
 use maud::{Markup, html};
 
 use super::{finding::ServerFinding, words::steps as words};
-use crate::{picture::ClusterPicture, service::Console, words::Language};
+use crate::{cluster_status::ClusterStatus, context::Console, words::Language};
 
 const WITNESS_UNIT: &str = "havre-witness";
 
@@ -71,7 +71,7 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
     }
 }
 
-pub(super) fn replace(l: Language, console: &Console, picture: &ClusterPicture) -> Markup {
+pub(super) fn replace(l: Language, console: &Console, cluster_status: &ClusterStatus) -> Markup {
     let own = console.own_name();
     html! {
         @if console.nodes().len() > 1 {
@@ -80,7 +80,7 @@ pub(super) fn replace(l: Language, console: &Console, picture: &ClusterPicture) 
                 @for node in console.nodes().iter().filter(|node| *node != own) {
                     details {
                         summary { (words::replace(l, node)) }
-                        (replacement(l, console, picture, node))
+                        (replacement(l, console, cluster_status, node))
                     }
                 }
                 p.help { (words::replace_own(l, own)) }
@@ -90,9 +90,14 @@ pub(super) fn replace(l: Language, console: &Console, picture: &ClusterPicture) 
 }
 
 /// The cluster's key stays, so that the witness needs no restart while one node depends on it.
-fn replacement(l: Language, console: &Console, picture: &ClusterPicture, lost: &String) -> Markup {
+fn replacement(
+    l: Language,
+    console: &Console,
+    cluster_status: &ClusterStatus,
+    lost: &String,
+) -> Markup {
     let own = console.own_name();
-    let modules = || picture.modules.iter().filter(|module| module.members.contains(lost));
+    let modules = || cluster_status.modules.iter().filter(|module| module.members.contains(lost));
     let each =
         |verb: &'static str| modules().map(move |one| format!("havre {verb} -m {}", one.name));
     let enable = either("systemctl enable havre", "sc.exe config Havre start= auto");

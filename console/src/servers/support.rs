@@ -10,6 +10,7 @@ use axum::{
     response::Response,
     routing::get,
 };
+use havre_core::status::{Refusal, RefusalCode};
 use havre_runtime::{
     api::{
         NodeDescription,
@@ -17,17 +18,17 @@ use havre_runtime::{
         routes::RefusedRequest,
         snapshot::{self, SnapshotOptions},
     },
-    events::time::date_of,
+    events::time::{date_of, now_ms},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use crate::{
+    cluster_status::NodeOverview,
+    context::{Console, ConsoleState},
     page::answer::{ZIP, archive},
-    picture::NodePicture,
     routes::{ApiOperation, RouteTable},
-    service::{Console, ConsoleState, now_ms},
     visit::{AccountRole, Visit},
 };
 
@@ -52,7 +53,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     let operation =
         ApiOperation::get(OF_NODE, "This node's snapshot for support, without secrets.");
     let operation = operation.open_to(AccountRole::Admin).query::<SnapshotQuery>();
-    table.interface(operation.answers_media(ZIP), get(of_this_node));
+    table.api(operation.answers_media(ZIP), get(of_this_node));
 }
 
 async fn of_this_node(
@@ -74,9 +75,9 @@ async fn of_this_node(
 
 async fn of_all(visit: Visit) -> Result<Response, RefusedRequest> {
     let turn = GATHERING.lock().await;
-    let (console, picture) = (&visit.console, visit.console.picture());
+    let (console, cluster_status) = (&visit.console, visit.console.cluster_status());
     let (mut files, mut missing) = (BTreeMap::new(), String::new());
-    for node in &picture.nodes {
+    for node in &cluster_status.nodes {
         let (name, bytes_so_far) = (&node.name, files.values().map(Vec::len).sum());
         match fetch(console, node, bytes_so_far).await {
             Ok(bytes) => drop(files.insert(format!("{name}.zip"), bytes.into())),
@@ -98,11 +99,11 @@ async fn of_all(visit: Visit) -> Result<Response, RefusedRequest> {
 
 async fn fetch(
     console: &Console,
-    node: &NodePicture,
+    node: &NodeOverview,
     bytes_so_far: usize,
 ) -> Result<Bytes, ClientError> {
     if let Some(why) = node.silence.clone().filter(|_| node.name != console.own_name()) {
-        return Err(ClientError::Refused(why));
+        return Err(ClientError::Refused(Refusal::new(RefusalCode::Other, why)));
     }
     let (client, whole) = (console.client(&node.name), format!("{OF_NODE}?journal=true"));
     // Over a slow line the journal may take longer than nodes wait for each other.
@@ -124,6 +125,8 @@ async fn packed(
 ) -> Result<Response, RefusedRequest> {
     match tokio::task::spawn_blocking(pack).await.unwrap_or_else(|error| Err(error.into())) {
         Ok(bytes) => Ok(archive(name, bytes)),
-        Err(error) => Err(RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
+        Err(error) => {
+            Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+        }
     }
 }

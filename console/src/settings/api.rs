@@ -28,9 +28,9 @@ use super::{
     stored::{SettingsVersion, StoredSettings, on_disk},
 };
 use crate::{
+    context::ConsoleState,
     page::answer::{ZIP, archive},
     routes::{ApiOperation, RouteTable},
-    service::ConsoleState,
     visit::AccountRole,
 };
 
@@ -89,7 +89,7 @@ struct RestoredVersion {
 
 pub(super) fn routes(table: &mut RouteTable) {
     let mut add = |operation: ApiOperation, handler| {
-        table.interface(operation.open_to(AccountRole::Admin), handler);
+        table.api(operation.open_to(AccountRole::Admin), handler);
     };
     let changing = |path, summary| {
         ApiOperation::post(path, summary).query::<ChangeConsent>().answers::<AppliedSettings>()
@@ -164,7 +164,7 @@ async fn change(
     Json(ChangedFiles { base, files }): Json<ChangedFiles>,
 ) -> Answer<AppliedSettings> {
     let draft = SettingsDraft { base, edit: DraftEdit::Files(files) };
-    Ok(Json(apply::run(console, caller, module, (draft, consent)).await?))
+    Ok(Json(apply::run(console, caller, module, draft, consent).await?))
 }
 
 async fn restore(
@@ -175,5 +175,5 @@ async fn restore(
     Json(RestoredVersion { base, label }): Json<RestoredVersion>,
 ) -> Answer<AppliedSettings> {
     let draft = SettingsDraft { base, edit: DraftEdit::Restore(label) };
-    Ok(Json(apply::run(console, caller, module, (draft, consent)).await?))
+    Ok(Json(apply::run(console, caller, module, draft, consent).await?))
 }

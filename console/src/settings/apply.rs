@@ -2,10 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use havre_core::{effect::ModuleOrder, status::State};
-use havre_runtime::api::{
-    distribution::{DistributionReport, PackageDistribution},
-    routes::Caller,
+use havre_core::{effect::ModuleCommand, status::State};
+use havre_runtime::{
+    api::{
+        distribution::{DistributionReport, PackageDistribution},
+        routes::Caller,
+    },
+    events::time::now_ms,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -19,11 +22,7 @@ use super::{
     refusal::SettingsRefusal,
     stored::{LastChange, SettingsVersion},
 };
-use crate::{
-    orders,
-    service::{Console, now_ms},
-    words::Language,
-};
+use crate::{commands, context::Console, words::Language};
 
 /// More than a stop script and its forced repetition may take by default.
 const STOP_LIMIT: Duration = Duration::from_mins(11);
@@ -43,7 +42,8 @@ pub(super) async fn run(
     console: Arc<Console>,
     caller: Caller,
     module: String,
-    (draft, consent): (SettingsDraft, ChangeConsent),
+    draft: SettingsDraft,
+    consent: ChangeConsent,
 ) -> Result<AppliedSettings, SettingsRefusal> {
     tokio::spawn(async move {
         let verb = if matches!(draft.edit, DraftEdit::Restore(_)) { "restore" } else { "config" };
@@ -106,7 +106,7 @@ impl Change<'_> {
         }
         let report = self.stop_and_distribute(&stopped, distribution).await;
         // Also after a refusal: then it goes on with the settings that it had.
-        let not_started = self.give(ModuleOrder::Start, &stopped).await;
+        let not_started = self.give(ModuleCommand::Start, &stopped).await;
         let DistributionReport { configured, left_behind } = report?;
         let scripts = (configured.iter())
             .filter_map(|one| Some(format!("{}: {}", one.node, one.scripts.complaint()?)));
@@ -121,7 +121,7 @@ impl Change<'_> {
         to_stop: &[String],
         distribution: PackageDistribution<'_>,
     ) -> Result<DistributionReport, SettingsRefusal> {
-        let refused = self.give(ModuleOrder::Stop, to_stop).await;
+        let refused = self.give(ModuleCommand::Stop, to_stop).await;
         if !refused.is_empty() {
             return Err(SettingsRefusal::Failed(refused.join("\n")));
         }
@@ -145,11 +145,12 @@ impl Change<'_> {
     }
 
     /// Returns the refusals.
-    async fn give(&self, order: ModuleOrder, nodes: &[String]) -> Vec<String> {
+    async fn give(&self, command: ModuleCommand, nodes: &[String]) -> Vec<String> {
         if nodes.is_empty() {
             return Vec::new();
         }
-        let all = orders::give(self.console, self.caller, &self.plan.module, order, nodes).await;
+        let all =
+            commands::give(self.console, self.caller, &self.plan.module, command, nodes).await;
         all.into_iter().filter_map(|one| Some(format!("{}: {}", one.node, one.error?))).collect()
     }
 

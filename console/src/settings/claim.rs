@@ -37,8 +37,8 @@ use super::{
     stored::{SettingsVersion, StoredSettings, on_disk},
 };
 use crate::{
+    context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
-    service::{Console, ConsoleState},
 };
 
 const LIFETIME: Duration = Duration::from_secs(30);
@@ -98,7 +98,7 @@ impl SettingsClaims {
 pub(super) fn routes(table: &mut RouteTable) {
     let summary = "Reserves the settings of a module on this node for one change.";
     let operation = ApiOperation::post("/api/v1/settings/{name}/claim", summary);
-    table.interface(operation.takes::<ClaimRequest>().answers::<ClaimAnswer>(), post(answer));
+    table.api(operation.takes::<ClaimRequest>().answers::<ClaimAnswer>(), post(answer));
 }
 
 async fn answer(
@@ -106,7 +106,7 @@ async fn answer(
     Path(module): Path<String>,
     Json(request): Json<ClaimRequest>,
 ) -> Result<Json<ClaimAnswer>, RefusedRequest> {
-    Ok(Json(match console.claims.decide(&module, &request, Instant::now()) {
+    Ok(Json(match console.state::<SettingsClaims>().decide(&module, &request, Instant::now()) {
         ClaimAnswer::Granted(_) if request.step == ClaimStep::Take => {
             ClaimAnswer::Granted(prepare(&console, &module).await?)
         }

@@ -20,7 +20,7 @@ fn is_separator(c: char) -> bool {
 
 /// `None` without a suggestion, or if the misspelt word stands elsewhere, as in a macro.
 pub(super) fn of<'a>(text: &str, finding: &'a Diagnostic) -> Option<TextCorrection<'a>> {
-    let word = finding.remedy.strip_prefix("did you mean ")?.trim_matches(is_separator);
+    let word = finding.suggestion.as_deref()?;
     let mut start = offset_of(text, TextPosition { line: finding.line, column: finding.column })?;
     let tag = text[start..].split(['>', '\n']).next()?;
     for piece in tag.split_inclusive(is_separator) {

@@ -50,7 +50,8 @@ impl SettingsDraft {
 impl DraftEdit {
     pub(super) fn package(
         &self,
-        (folders, module): (&ModuleFolders, &str),
+        folders: &ModuleFolders,
+        module: &str,
         mut package: Package,
     ) -> Result<Package, SettingsRefusal> {
         match self {
@@ -119,7 +120,7 @@ mod tests {
         let file = PackedFile { bytes: before.to_vec(), executable: true };
         package.files.insert("bin/start".to_owned(), file);
         let edit = DraftEdit::Files([(path.to_owned(), typed.to_owned())].into());
-        let mut package = edit.package((&ModuleFolders::of("unused".as_ref()), "db"), package)?;
+        let mut package = edit.package(&ModuleFolders::of("unused".as_ref()), "db", package)?;
         Ok(package.files.remove(path).map(|file| String::from_utf8(file.bytes).expect("text")))
     }
 

@@ -24,12 +24,12 @@ use super::{
 };
 use crate::{
     access,
+    cluster_status::{ClusterStatus, ModuleOverview},
     page::{
         self, Screen,
         answer::not_found,
         parts::{Tone, moment, note},
     },
-    picture::{ClusterPicture, ModulePicture},
     visit::{AccountRole, Visit},
     words::Language,
 };
@@ -59,8 +59,8 @@ pub(super) async fn show(
     Query(query): Query<EditorQuery>,
     headers: HeaderMap,
 ) -> Response {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let Some(module) = picture.module(&name) else { return not_found(&visit, &name) };
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
     let body = if !visit.may(AccountRole::Admin) {
         note(Tone::Off, words::admins_only(l))
     } else if access::is_locked(&visit) {
@@ -76,14 +76,14 @@ pub(super) async fn show(
         }
     };
     // Whom a change stops depends on these, and the page asks anew when this region changes.
-    let statuses = module.members.iter().filter_map(|node| picture.status(node, &name));
+    let statuses = module.members.iter().filter_map(|node| cluster_status.status(node, &name));
     let states: String = statuses.map(|one| format!("{} {} ", one.state, one.phase)).collect();
     let title = words::title(l, &name);
     let content = html! {
         div #standing .stacked data-region {
             h1 data-states=(states) { (title) }
             (last_change(&visit, &name))
-            (standing(l, &picture, module))
+            (standing(l, &cluster_status, module))
         }
         (body)
     };
@@ -100,14 +100,14 @@ pub(super) fn last_change(visit: &Visit, module: &str) -> Markup {
 }
 
 /// What the state of the module means for changes.
-fn standing(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
+fn standing(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
     html! {
-        (crate::choice::witness::notice(l, module))
-        @if plan::is_split(picture, &module.name) {
+        (crate::card::witness::notice(l, module))
+        @if plan::is_split(cluster_status, &module.name) {
             div #read-only { (note(Tone::Bad, words::split_brain(l))) }
-        } @else if let Some(node) = plan::first_silent(picture, &module.members) {
+        } @else if let Some(node) = plan::first_silent(cluster_status, &module.members) {
             (note(Tone::Warn, words::silent(l, node)))
-        } @else if plan::is_copying(picture, &module.name) {
+        } @else if plan::is_copying(cluster_status, &module.name) {
             (note(Tone::Warn, words::copying(l)))
         } @else if module.verdict.cause == VerdictCause::AllStopped {
             (note(Tone::Off, words::all_stopped(l)))
@@ -115,7 +115,7 @@ fn standing(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Ma
     }
 }
 
-fn elsewhere(visit: &Visit, module: &ModulePicture) -> Markup {
+fn elsewhere(visit: &Visit, module: &ModuleOverview) -> Markup {
     let (l, console) = (visit.language, &visit.console);
     html! {
         p { (words::not_here(l, console.own_name())) }

@@ -21,7 +21,7 @@ use super::{
     refusal::SettingsRefusal,
     stored::{SettingsVersion, StoredSettings, on_disk},
 };
-use crate::{picture::ClusterPicture, service::Console};
+use crate::{cluster_status::ClusterStatus, context::Console};
 
 /// What a change may do that it does not do unasked.
 #[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
@@ -55,19 +55,19 @@ impl ChangePlan {
         module: &str,
         draft: SettingsDraft,
     ) -> Result<Self, SettingsRefusal> {
-        let picture = console.picture();
+        let cluster_status = console.cluster_status();
         on_disk(console, module, move |folders, module, cluster| {
             let stored = StoredSettings::read(folders, module)?;
-            let package = draft.edit.package((folders, module), stored.package.clone())?;
+            let package = draft.edit.package(folders, module, stored.package.clone())?;
             let (mut findings, changes, needs_stop, members) =
-                match folders.preview_change((module, stored.id), &package, cluster) {
+                match folders.preview_change(module, stored.id, &package, cluster) {
                     Ok(preview) => {
                         let config = preview.module.config;
                         // Any node could run a light module; it stays on those that do.
                         let is_light = config.service.mode == ServiceMode::Light;
                         let members = (cluster.node_ids().filter(|id| config.members.contains(id)))
                             .map(|id| cluster.name_of(id).to_owned())
-                            .filter(|node| !is_light || has_module(&picture, node, module))
+                            .filter(|node| !is_light || has_module(&cluster_status, node, module))
                             .collect();
                         (preview.module.notices, preview.changes, preview.needs_stop, members)
                     }
@@ -93,11 +93,11 @@ impl ChangePlan {
 
     /// Those of them on which the module must be stopped first.
     pub(super) fn to_stop(&self, console: &Console, consent: ChangeConsent) -> Vec<String> {
-        let picture = console.picture();
-        let own = picture.status(console.own_name(), &self.module).map(|own| own.signature);
+        let cluster_status = console.cluster_status();
+        let own = cluster_status.status(console.own_name(), &self.module).map(|own| own.signature);
         let mut started = self.nodes(console, consent);
         started.retain(|node| {
-            picture.status(node, &self.module).is_some_and(|status| {
+            cluster_status.status(node, &self.module).is_some_and(|status| {
                 // A node that waits takes no settings, although they may be why it waits.
                 let waits = (status.state, status.phase) == (State::Wait, Phase::NotReady);
                 let missed_a_change = own != Some(status.signature);
@@ -113,22 +113,22 @@ impl ChangePlan {
         console: &Console,
         consent: ChangeConsent,
     ) -> Result<(), SettingsRefusal> {
-        let picture = console.picture();
-        let present = picture.module(&self.module).map_or(&[][..], |module| &module.members);
+        let cluster_status = console.cluster_status();
+        let present = cluster_status.module(&self.module).map_or(&[][..], |module| &module.members);
         let stops = !self.to_stop(console, consent).is_empty();
-        Err(if is_split(&picture, &self.module) {
+        Err(if is_split(&cluster_status, &self.module) {
             SettingsRefusal::SplitBrain
         } else if self.has_errors() {
             SettingsRefusal::Errors(ConfigErrors(self.findings.clone()))
         } else if self.base != self.stored.version {
             SettingsRefusal::Outdated
-        } else if let Some(node) = (present.iter())
-            .find(|node| !self.members.contains(node) && has_module(&picture, node, &self.module))
-        {
+        } else if let Some(node) = (present.iter()).find(|node| {
+            !self.members.contains(node) && has_module(&cluster_status, node, &self.module)
+        }) {
             SettingsRefusal::DropsMember(node.clone())
-        } else if let Some(node) = first_silent(&picture, &self.nodes(console, consent)) {
+        } else if let Some(node) = first_silent(&cluster_status, &self.nodes(console, consent)) {
             SettingsRefusal::Silent(node.clone())
-        } else if is_copying(&picture, &self.module) {
+        } else if is_copying(&cluster_status, &self.module) {
             SettingsRefusal::Copying
         } else if stops && !consent.stop {
             SettingsRefusal::NeedsStop
@@ -139,25 +139,25 @@ impl ChangePlan {
 }
 
 /// Whether the node had the module when it answered last.
-fn has_module(picture: &ClusterPicture, node: &str, module: &str) -> bool {
-    let answer = picture.node(node).and_then(|node| node.answer.as_ref());
+fn has_module(cluster_status: &ClusterStatus, node: &str, module: &str) -> bool {
+    let answer = cluster_status.node(node).and_then(|node| node.answer.as_ref());
     answer.is_some_and(|said| said.snapshot.node.modules.iter().any(|one| one.name == module))
 }
 
-pub(super) fn is_split(picture: &ClusterPicture, module: &str) -> bool {
-    let cause = picture.module(module).map(|module| &module.verdict.cause);
+pub(super) fn is_split(cluster_status: &ClusterStatus, module: &str) -> bool {
+    let cause = cluster_status.module(module).map(|module| &module.verdict.cause);
     matches!(cause, Some(VerdictCause::TwoPrimaries | VerdictCause::Diverged))
 }
 
 /// A node that is being resynchronised takes no configuration, not even one that needs no stop.
-pub(super) fn is_copying(picture: &ClusterPicture, module: &str) -> bool {
-    let cause = picture.module(module).map(|module| &module.verdict.cause);
+pub(super) fn is_copying(cluster_status: &ClusterStatus, module: &str) -> bool {
+    let cause = cluster_status.module(module).map(|module| &module.verdict.cause);
     matches!(cause, Some(VerdictCause::Resynchronising { .. }))
 }
 
 pub(super) fn first_silent<'a>(
-    picture: &ClusterPicture,
+    cluster_status: &ClusterStatus,
     nodes: &'a [String],
 ) -> Option<&'a String> {
-    nodes.iter().find(|node| picture.node(node).is_none_or(|node| node.current().is_none()))
+    nodes.iter().find(|node| cluster_status.node(node).is_none_or(|node| node.current().is_none()))
 }

@@ -80,7 +80,7 @@ impl SettingsRefusal {
 
 impl From<SettingsRefusal> for RefusedRequest {
     fn from(refusal: SettingsRefusal) -> Self {
-        Self(refusal.status(), refusal.told(Language::En))
+        Self::new(refusal.status(), refusal.told(Language::En))
     }
 }
 

@@ -28,11 +28,11 @@ use super::{
     words::{self, labels},
 };
 use crate::{
+    context::Console,
     page::{
         answer::{FormAnswer, FormRefusal, FormResult},
         parts::{Tone, command, fact, note},
     },
-    service::Console,
     visit::Visit,
     words::Language,
 };
@@ -83,7 +83,7 @@ pub(super) async fn apply(
 ) -> FormResult {
     let (l, path, draft) = (visit.language, path_of(&module), SettingsDraft::posted(posted));
     let console = Arc::clone(&visit.console);
-    let applied = super::apply::run(console, visit.caller(), module, (draft, consent)).await;
+    let applied = super::apply::run(console, visit.caller(), module, draft, consent).await;
     let applied = applied.map_err(|refusal| FormRefusal::new(refusal.status(), refusal.told(l)))?;
     if applied.problems.is_empty() {
         return Ok(FormAnswer::GoTo(format!("{path}?applied={}", applied.version.0)));
@@ -94,11 +94,11 @@ pub(super) async fn apply(
 
 /// The other members that answer, and run other settings than this node, or none.
 async fn differing(console: &Console, plan: &ChangePlan) -> Vec<String> {
-    let (picture, path) =
-        (&console.picture(), &format!("/api/v1/settings/{}/version", plan.module));
+    let (cluster_status, path) =
+        (&console.cluster_status(), &format!("/api/v1/settings/{}/version", plan.module));
     let asked = plan.members.iter().map(|node| async move {
-        picture.node(node)?.current().filter(|_| node != console.own_name())?;
-        if picture.status(node, &plan.module).is_none() {
+        cluster_status.node(node)?.current().filter(|_| node != console.own_name())?;
+        if cluster_status.status(node, &plan.module).is_none() {
             return Some(node.clone());
         }
         let client = console.client(node);

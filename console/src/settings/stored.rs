@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::refusal::SettingsRefusal;
-use crate::service::Console;
+use crate::context::Console;
 
 /// Digest of all files of a module, comments and scripts included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -10,12 +10,15 @@ use havre_core::config::error::Severity;
 pub(super) use self::files::{lacks_room, meaningful_lines};
 use super::{
     applications::ServicePart,
-    machine::{AddressUse, ServiceFacts},
     plan::{PlannedModule, virtual_addresses},
     repair::SetupRepair,
     survey::ServerSurvey,
 };
-use crate::{page::parts::Tone, words::Language};
+use crate::{
+    machine::{AddressUse, ServiceFacts},
+    page::parts::Tone,
+    words::Language,
+};
 
 #[derive(Debug)]
 pub struct SetupFinding {

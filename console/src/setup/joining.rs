@@ -32,9 +32,10 @@ use tokio::{sync::Mutex, time::sleep};
 use tracing::info;
 
 use self::code::SetupCode;
-use super::{blocking, machine::SetupMachine, site::POLL};
+use super::{blocking, site::POLL};
 use crate::{
     access::{certificate, listener},
+    machine::SetupMachine,
     page::assets,
 };
 

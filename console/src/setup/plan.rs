@@ -125,8 +125,7 @@ impl SetupPlan {
         let rename =
             |all: &mut [Diagnostic]| all.iter_mut().for_each(|d| d.file = CONFIGURATION.into());
         let folders = ModuleFolders::of(&site.state_dir);
-        let mut preview =
-            folders.preview((&self.name, id), &self.package, site.membership.config());
+        let mut preview = folders.preview(&self.name, id, &self.package, site.membership.config());
         match &mut preview {
             Ok(preview) => rename(&mut preview.module.notices),
             Err(ModuleError::Config(errors)) => rename(&mut errors.0),

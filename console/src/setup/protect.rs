@@ -4,11 +4,11 @@
 use std::{fs, time::Duration};
 
 use havre_core::{
-    config::module::ReplicatedKind, effect::ModuleOrder, ids::ModuleId,
+    config::module::ReplicatedKind, effect::ModuleCommand, ids::ModuleId,
     replication::quarantine::CopyReplacement, status::State,
 };
 use havre_runtime::{
-    api::{distribution::PackageDistribution, order::word_of},
+    api::{command::word_of, distribution::PackageDistribution},
     packages::{ModuleFolders, archive::CONFIGURATION},
     system::host::quoted,
     volume::quarantine::QuarantineConsent,
@@ -28,7 +28,7 @@ use super::{
 use crate::{quarantine::concern_text, words::Language};
 
 /// For nodes to hear of each other's new module.
-const ORDER_PATIENCE: Duration = Duration::from_secs(15);
+const COMMAND_WAIT_LIMIT: Duration = Duration::from_secs(15);
 
 /// A plan with what its servers say of it now.
 pub struct CheckedPlan {
@@ -92,7 +92,7 @@ impl CheckedPlan {
                     free_bytes: Some(replaced.free_bytes),
                     is_related: false,
                 };
-                Some((other.as_str(), concern_text(l, (path, other), sides.concern()?, &sides)))
+                Some((other.as_str(), concern_text(l, path, other, sides.concern()?, &sides)))
             })
         })
     }
@@ -140,17 +140,19 @@ impl CheckedPlan {
             let _ = site.client(other).confirm_resync(&self.module.name, consent).await;
         }
         repair::make(site, &self.stops()).await?;
-        let (name, orders) = (&self.module.name, self.orders(keep));
-        let line = |&(node, order)| format!("havre -H {node} {} -m {name}", word_of(order));
+        let (name, commands) = (&self.module.name, self.commands(keep));
+        let line = |&(node, command)| format!("havre -H {node} {} -m {name}", word_of(command));
         let mut by_hand = self.adoptions();
         if !by_hand.is_empty() {
-            by_hand.extend(orders.iter().map(line));
+            by_hand.extend(commands.iter().map(line));
             return Err(words::adopt_first(site.language, name, keep, by_hand.join("; ")).into());
         }
-        for (at, &(node, order)) in orders.iter().enumerate() {
+        for (at, &(node, command)) in commands.iter().enumerate() {
             let client = site.client(node);
-            if let Err(error) = patiently(ORDER_PATIENCE, || client.give(name, order, None)).await {
-                let rest = orders[at..].iter().map(line).collect::<Vec<_>>().join("; ");
+            if let Err(error) =
+                patiently(COMMAND_WAIT_LIMIT, || client.give(name, command, None)).await
+            {
+                let rest = commands[at..].iter().map(line).collect::<Vec<_>>().join("; ");
                 return Err(words::not_started(site.language, name, node, error, rest).into());
             }
         }
@@ -194,13 +196,14 @@ impl CheckedPlan {
     }
 
     /// The primary first; a secondary waits for it by itself.
-    fn orders(&self, keep: &str) -> Vec<(&str, ModuleOrder)> {
-        let order = |node| match (self.module.is_mirror(), node == keep) {
-            (false, _) => ModuleOrder::Start,
-            (true, true) => ModuleOrder::Prim { full_resync: false, force: false },
-            (true, false) => ModuleOrder::Second { full_resync: false },
+    fn commands(&self, keep: &str) -> Vec<(&str, ModuleCommand)> {
+        let command = |node| match (self.module.is_mirror(), node == keep) {
+            (false, _) => ModuleCommand::Start,
+            (true, true) => ModuleCommand::Prim { full_resync: false, force: false },
+            (true, false) => ModuleCommand::Second { full_resync: false },
         };
-        let mut all: Vec<_> = self.module.members.iter().map(|n| (n.as_str(), order(n))).collect();
+        let mut all: Vec<_> =
+            self.module.members.iter().map(|n| (n.as_str(), command(n))).collect();
         all.sort_by_key(|(node, _)| *node != keep);
         all
     }

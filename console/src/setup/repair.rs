@@ -10,15 +10,17 @@ use std::{
 use axum::{Extension, Json, extract::State, routing::post};
 use havre_runtime::{
     api::routes::{Caller, RefusedRequest},
+    events::time::now_ms,
     system::host::quoted,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{SetupResult, blocking, machine::SetupMachine, site::SetupSite};
+use super::{SetupResult, blocking, site::SetupSite};
 use crate::{
+    context::ConsoleState,
+    machine::SetupMachine,
     routes::{ApiOperation, RouteTable},
-    service::{ConsoleState, now_ms},
 };
 
 const PATH: &str = "/api/v1/setup/repair";
@@ -38,7 +40,7 @@ pub enum SetupRepair {
 
 pub(super) fn routes(table: &mut RouteTable) {
     let operation = ApiOperation::post(PATH, "Prepares this node for an application.");
-    table.interface(operation.takes::<SetupRepair>().answers::<()>(), post(repair_here));
+    table.api(operation.takes::<SetupRepair>().answers::<()>(), post(repair_here));
 }
 
 /// Makes each on its node, up to the first that fails.

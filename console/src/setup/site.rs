@@ -71,10 +71,10 @@ impl SetupSite {
 
 /// Repeats what fails for as long as daemons have not started, or not heard each other.
 pub async fn patiently<T, E, A: Future<Output = Result<T, E>>>(
-    patience: Duration,
+    grace_period: Duration,
     attempt: impl Fn() -> A,
 ) -> Result<T, E> {
-    let end = Instant::now() + patience;
+    let end = Instant::now() + grace_period;
     loop {
         match attempt().await {
             Err(_) if Instant::now() < end => sleep(POLL).await,

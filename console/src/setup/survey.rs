@@ -24,14 +24,14 @@ use super::{
     SetupResult,
     applications::{APPLICATIONS, ApplicationNeeds, KnownApplication},
     blocking,
-    machine::{AddressUse, ServiceFacts, SetupMachine},
     plan::{PlannedModule, virtual_addresses},
     question::SetupValues,
     site::{SetupSite, patiently},
 };
 use crate::{
+    context::ConsoleState,
+    machine::{AddressUse, ServiceFacts, SetupMachine},
     routes::{ApiOperation, RouteTable},
-    service::ConsoleState,
     words::Language,
 };
 
@@ -42,7 +42,7 @@ const SURVEY: &str = "/api/v1/setup/survey";
 pub(super) const USERS: &str = "/etc/passwd";
 pub(super) const GROUPS: &str = "/etc/group";
 /// For servers that have joined a moment ago.
-const START_PATIENCE: Duration = Duration::from_secs(10);
+const START_WAIT_LIMIT: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Time for counting the files of all folders.
 const COUNTING: Duration = Duration::from_secs(3);
@@ -75,16 +75,16 @@ pub struct ServerSurvey {
 
 pub(super) fn routes(table: &mut RouteTable) {
     let found = ApiOperation::get(FOUND, "The known applications that are installed on this node.");
-    table.interface(found.answers::<InstalledApplications>(), get(find_here));
+    table.api(found.answers::<InstalledApplications>(), get(find_here));
     let survey =
         ApiOperation::post(SURVEY, "What this node has of an application to be protected.");
-    table.interface(survey.takes::<SurveyRequest>().answers::<ServerSurvey>(), post(survey_here));
+    table.api(survey.takes::<SurveyRequest>().answers::<ServerSurvey>(), post(survey_here));
 }
 
 impl FoundApplications {
     pub async fn on(site: &SetupSite) -> SetupResult<Self> {
         let ask = || site.ask(site.nodes(), |client| async move { client.get(FOUND).await });
-        let mut all = patiently(START_PATIENCE, ask).await?;
+        let mut all = patiently(START_WAIT_LIMIT, ask).await?;
         all.sort_by_key(|(node, _)| node != site.membership.name());
         Ok(Self(all))
     }

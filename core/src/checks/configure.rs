@@ -26,7 +26,7 @@ impl Checks {
             out.push(action);
         }
         self.record.classes = classes;
-        self.guard.save(now, &mut self.record);
+        self.restart_limit.save(now, &mut self.record);
         let mut fresh = Self::new(self.module, settings, self.record.clone(), now);
         // Never use a number twice: answers to orders of the old checks may still arrive.
         fresh.ops = self.ops;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::{
     checks_record::RuleStatus,
     mutant::{self, Mutant},
-    rules::{BoundRules, Evaluation, RuleAction, RuleVerdict},
+    rules::{BoundRules, Evaluation, RuleAction, RuleOutcome},
     status::WaitReason,
     time::Instant,
 };
@@ -36,7 +36,7 @@ pub enum ModuleActivity {
 pub enum FailoverOutput {
     /// Stay in WAIT for this reason; `None`: no rule keeps the module in WAIT.
     Hold(Option<WaitReason>),
-    Act(RuleVerdict),
+    Act(RuleOutcome),
     /// The module may leave WAIT; the rule of this name says so.
     Wakeup(String),
 }
@@ -47,12 +47,12 @@ enum HoldReason {
     /// A checker that a wait rule looks at has not reported yet.
     Pending,
     /// A wait rule fired.
-    Rule(RuleVerdict),
+    Rule(RuleOutcome),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct PendingAction {
-    verdict: RuleVerdict,
+    verdict: RuleOutcome,
     /// When it will have stayed the same for `handle_time`.
     at: Instant,
 }
@@ -135,7 +135,7 @@ impl FailoverMachine {
         &mut self,
         now: Instant,
         found: &Evaluation,
-        held: RuleVerdict,
+        held: RuleOutcome,
         before: ModuleActivity,
     ) -> Vec<FailoverOutput> {
         let mut says = Vec::new();
@@ -148,7 +148,7 @@ impl FailoverMachine {
         }
         let by_rule = found.verdict.as_ref().filter(|v| v.action == RuleAction::Wakeup);
         let rule = by_rule.map_or(WAKEUP_RULE, |verdict| &verdict.rule).to_owned();
-        let verdict = RuleVerdict { action: RuleAction::Wakeup, rule, resources: held.resources };
+        let verdict = RuleOutcome { action: RuleAction::Wakeup, rule, resources: held.resources };
         if self.ripe(now, verdict.clone()) {
             self.hold = HoldReason::Free;
             self.candidate = None;
@@ -158,7 +158,7 @@ impl FailoverMachine {
     }
 
     fn look_running(&mut self, now: Instant, found: &Evaluation) -> Vec<FailoverOutput> {
-        let acts = |v: &&RuleVerdict| v.action != RuleAction::Wakeup;
+        let acts = |v: &&RuleOutcome| v.action != RuleAction::Wakeup;
         let Some(verdict) = found.verdict.as_ref().filter(acts) else {
             self.candidate = None;
             return Vec::new();
@@ -176,7 +176,7 @@ impl FailoverMachine {
     }
 
     /// Whether this action has stayed the same for `handle_time`.
-    fn ripe(&mut self, now: Instant, verdict: RuleVerdict) -> bool {
+    fn ripe(&mut self, now: Instant, verdict: RuleOutcome) -> bool {
         let at = match &self.candidate {
             Some(candidate) if candidate.verdict.action == verdict.action => candidate.at,
             _ => now + self.handle_time,
@@ -189,7 +189,7 @@ impl FailoverMachine {
         match &self.hold {
             HoldReason::Free => None,
             HoldReason::Pending => Some(WaitReason::Transition),
-            HoldReason::Rule(RuleVerdict { rule, resources, .. }) => {
+            HoldReason::Rule(RuleOutcome { rule, resources, .. }) => {
                 Some(WaitReason::Rule { rule: rule.clone(), resources: resources.clone() })
             }
         }
@@ -197,7 +197,7 @@ impl FailoverMachine {
 
     /// The rule that decides at present.
     pub fn status(&self) -> Option<RuleStatus> {
-        let shown = |verdict: &RuleVerdict, at| RuleStatus {
+        let shown = |verdict: &RuleOutcome, at| RuleStatus {
             rule: verdict.rule.clone(),
             action: verdict.action.word().to_owned(),
             resources: verdict.resources.clone(),
@@ -227,7 +227,7 @@ mod tests {
 
     fn says(action: RuleAction) -> Evaluation {
         let verdict =
-            RuleVerdict { action, rule: WAIT.into(), resources: vec!["ping.gw is down".into()] };
+            RuleOutcome { action, rule: WAIT.into(), resources: vec!["ping.gw is down".into()] };
         Evaluation { verdict: Some(verdict), ..Evaluation::default() }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{
     Checks, ChecksOutput, ModuleCall, checker::DirectAction, failover::ModuleActivity,
-    loopguard::LoopVerdict,
+    restart_limit::RestartLimitOutcome,
 };
 use crate::{
     config::module::ProcessAction,
@@ -71,8 +71,8 @@ impl Checks {
         if under_way || self.refused.has(found.action) {
             return;
         }
-        let verdict = self.guard.detected(now);
-        let status = self.guard.status(now);
+        let verdict = self.restart_limit.detected(now);
+        let status = self.restart_limit.status(now);
         let cause = Box::new(Cause {
             detector: found.detector,
             rule: found.rule.clone(),
@@ -85,20 +85,20 @@ impl Checks {
             resources: found.resources,
         });
         let call = match verdict {
-            LoopVerdict::Go => ModuleCall {
+            RestartLimitOutcome::Go => ModuleCall {
                 verb: verb_of(found.action),
                 by: Actor::Detected(cause),
                 services: found.services,
                 wait,
             },
-            LoopVerdict::Exhausted => ModuleCall {
+            RestartLimitOutcome::Exhausted => ModuleCall {
                 verb: ModuleAction::Stop,
                 by: Actor::MaxLoop(cause),
                 services: None,
                 wait: None,
             },
         };
-        if self.guard.counts() {
+        if self.restart_limit.counts() {
             self.persist(now, Some(call), out);
         } else {
             self.make(call, out);

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     checker::{CheckerSettings, DirectAction},
-    loopguard::LoopSettings,
+    restart_limit::LoopSettings,
 };
 use crate::{
     config::{
@@ -41,7 +41,7 @@ pub struct ChecksSettings {
     pub exported: Vec<ResourceName>,
     pub period: Duration,
     pub handle_time: Duration,
-    pub guard: LoopSettings,
+    pub restart_limit: LoopSettings,
     /// `automatic_reboot`: reboot the machine instead of a stopstart.
     pub reboot: bool,
     pub on_start_failure: StartFailure,
@@ -53,7 +53,7 @@ pub struct ChecksSettings {
 /// The attributes of `<service>` that concern the checks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RepairSettings {
-    pub(super) guard: LoopSettings,
+    pub(super) restart_limit: LoopSettings,
     pub(super) reboot: bool,
     pub(super) on_start_failure: StartFailure,
     pub(super) boot_by_switch: bool,
@@ -64,13 +64,13 @@ pub(super) struct RepairSettings {
 impl ChecksSettings {
     pub fn new(name: &str, config: &ModuleConfig) -> Self {
         let service = &config.service;
-        let guard = LoopSettings {
+        let restart_limit = LoopSettings {
             max: service.maxloop,
             interval: service.loop_interval,
             retry: service.maxloop_retry,
         };
         let guarding = RepairSettings {
-            guard,
+            restart_limit,
             reboot: service.automatic_reboot,
             on_start_failure: service.on_start_failure,
             boot_by_switch: service.boot == BootPolicy::Ignore,
@@ -97,7 +97,7 @@ impl ChecksSettings {
             exported,
             period: checks.failover.period,
             handle_time: checks.failover.handle_time,
-            guard: guarding.guard,
+            restart_limit: guarding.restart_limit,
             reboot: guarding.reboot,
             on_start_failure: guarding.on_start_failure,
             boot_by_switch: guarding.boot_by_switch,

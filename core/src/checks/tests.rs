@@ -14,7 +14,7 @@ use crate::{
             ProcConfig, ProcessAction, StartFailure,
         },
     },
-    effect::LoopGuardOrder,
+    effect::RestartLimitCommand,
     ids::RequestId,
     probe::Probe,
     testkit,
@@ -60,7 +60,7 @@ fn settings(action: ProcessAction, shared: bool) -> ChecksSettings {
         "db",
         &checks,
         settings::RepairSettings {
-            guard: loopguard::LoopSettings {
+            restart_limit: restart_limit::LoopSettings {
                 max: 3,
                 interval: Duration::from_hours(24),
                 retry: None,
@@ -159,9 +159,9 @@ fn the_fourth_detection_stops_and_an_administrator_begins_the_count_anew() {
         verbs,
         [ModuleAction::Restart, ModuleAction::Restart, ModuleAction::Restart, ModuleAction::Stop]
     );
-    assert!(checks.status(at(60)).guard.reached);
+    assert!(checks.status(at(60)).restart_limit.reached);
     tell(&mut checks, 61, ChecksInput::Administered);
-    assert_eq!(checks.status(at(61)).guard.count, 0);
+    assert_eq!(checks.status(at(61)).restart_limit.count, 0);
 }
 
 #[test]
@@ -281,17 +281,17 @@ fn a_shared_target_that_nobody_reaches_makes_nobody_wait() {
 
 #[test]
 fn a_shared_network_card_makes_a_node_wait_only_while_the_other_one_has_a_link() {
-    let card = |ident: &str, shared| CheckerConfig {
+    let nic = |ident: &str, shared| CheckerConfig {
         ident: ident.into(),
         kind: CheckerKind::Interface(InterfaceChecker { local_addr: [192, 0, 2, 1].into() }),
         ..ping(shared)
     };
     let config = ChecksConfig {
-        checkers: vec![card("lan", true), card("own", false)],
+        checkers: vec![nic("lan", true), nic("own", false)],
         ..ChecksConfig::default()
     };
     let guarding = settings::RepairSettings {
-        guard: settings(ProcessAction::Nothing, false).guard,
+        restart_limit: settings(ProcessAction::Nothing, false).restart_limit,
         reboot: false,
         on_start_failure: StartFailure::Ignore,
         boot_by_switch: true,
@@ -319,7 +319,8 @@ fn switches_end_checkers_and_are_durable() {
     let mut checks = fresh(ProcessAction::Restart);
     tell(&mut checks, 0, primary());
     tell(&mut checks, 1, counted(1));
-    let off = ChecksInput::Asked(RequestId(1), ChecksOrder::Switch(MaintenanceSwitch::Errd, false));
+    let off =
+        ChecksInput::Asked(RequestId(1), ChecksCommand::Switch(MaintenanceSwitch::Errd, false));
     let off = tell(&mut checks, 2, off);
     let module = M;
     let unwatch = ChecksOutput::Effect(Effect::Unwatch { module, checker: CheckerId(0) });
@@ -336,7 +337,7 @@ fn with_a_class_disabled() -> Checks {
     let mut checks = fresh(ProcessAction::Restart);
     tell(&mut checks, 0, primary());
     tell(&mut checks, 1, counted(1));
-    let off = ChecksOrder::Class("prim".into(), false);
+    let off = ChecksCommand::Class("prim".into(), false);
     assert!(write_of(&tell(&mut checks, 2, ChecksInput::Asked(RequestId(1), off))).is_some());
     assert_eq!(write_of(&tell(&mut checks, 3, counted(0))), None, "nobody is watching");
     checks
@@ -351,7 +352,7 @@ fn a_custom_class_is_reported_until_it_is_enabled() {
     tell(&mut checks, 0, primary());
     let idle = checks.status(at(0)).never_enabled;
     assert!(matches!(&idle[..], [one] if one.resource == "proc.app" && one.class == "primary"));
-    let on = ChecksOrder::Class("primary".into(), true);
+    let on = ChecksCommand::Class("primary".into(), true);
     tell(&mut checks, 1, ChecksInput::Asked(RequestId(1), on));
     assert_eq!(checks.status(at(1)).never_enabled, []);
 }
@@ -387,13 +388,13 @@ fn a_class_stays_disabled_until_the_application_stops_whoever_stops_it() {
 fn resources_of_havre_are_not_set_from_outside() {
     let mut checks = fresh(ProcessAction::Restart);
     for (name, accepted) in [("custom.page", true), ("proc.app", false), ("rfs.uptodate", false)] {
-        let order = ChecksOrder::Set {
+        let command = ChecksCommand::Set {
             resource: name.parse().expect("a name"),
             state: ResourceState::Down,
             by: "root".into(),
             history: true,
         };
-        let said = tell(&mut checks, 1, ChecksInput::Asked(RequestId(1), order));
+        let said = tell(&mut checks, 1, ChecksInput::Asked(RequestId(1), command));
         let answer = said.iter().any(|action| {
             matches!(action, ChecksOutput::Effect(Effect::Answer { answer, .. })
                 if *answer == crate::effect::Answer::Accepted)
@@ -413,7 +414,7 @@ fn with_program(limit: u64) -> Checks {
     let mut settings = settings(ProcessAction::Restart, false);
     let checks = ChecksConfig { checkers: vec![custom], ..ChecksConfig::default() };
     let guarding = settings::RepairSettings {
-        guard: settings.guard,
+        restart_limit: settings.restart_limit,
         reboot: false,
         on_start_failure: settings.on_start_failure,
         boot_by_switch: true,
@@ -433,7 +434,7 @@ fn a_port_that_opens_a_moment_after_the_start_script_is_no_failure() {
         ..ping(false)
     };
     let guarding = settings::RepairSettings {
-        guard: settings(ProcessAction::Restart, false).guard,
+        restart_limit: settings(ProcessAction::Restart, false).restart_limit,
         reboot: false,
         on_start_failure: StartFailure::Ignore,
         boot_by_switch: true,
@@ -474,7 +475,7 @@ fn a_program_that_hangs_is_killed_and_one_that_speaks_may_loop() {
 
     let mut looping = with_program(60);
     tell(&mut looping, 0, waiting());
-    let up = ChecksOrder::Set {
+    let up = ChecksCommand::Set {
         resource: "custom.page".parse().expect("a name"),
         state: ResourceState::Up,
         by: "page".into(),
@@ -518,9 +519,9 @@ fn any_input() -> impl Strategy<Value = ChecksInput> {
         1 => Just(ChecksInput::Detected(RuleAction::Restart, "detector".into())),
         1 => Just(ChecksInput::StartFailed("start_prim")),
         1 => any::<bool>().prop_map(|on| {
-            ChecksInput::Asked(RequestId(1), ChecksOrder::Switch(MaintenanceSwitch::Checker, on))
+            ChecksInput::Asked(RequestId(1), ChecksCommand::Switch(MaintenanceSwitch::Checker, on))
         }),
-        1 => Just(ChecksInput::Asked(RequestId(2), ChecksOrder::Loop(LoopGuardOrder::Check))),
+        1 => Just(ChecksInput::Asked(RequestId(2), ChecksCommand::Loop(RestartLimitCommand::Check))),
     ]
 }
 

@@ -173,7 +173,7 @@ pub enum LaboratoryTarget {
     /// A host outside of the cluster.
     Host,
     /// The network card of the network with the checker's name.
-    Card,
+    Nic,
     /// The module's virtual address.
     VirtualAddress,
     /// A program of the module.

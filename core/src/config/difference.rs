@@ -40,6 +40,12 @@ pub struct ConfigurationChange {
     pub live: bool,
 }
 
+/// One element in the active configuration and in the new one.
+struct ElementVersions<'a> {
+    old: &'a XmlElement,
+    new: &'a XmlElement,
+}
+
 impl fmt::Display for ConfigurationChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { place, from, to, live } = self;
@@ -71,15 +77,16 @@ pub fn changes(
     let service = |tree: &XmlElement| tree.children_named("service").next().cloned();
     let spec = SAFE.child("service").expect("the table has <service>");
     let (old, new) = (service(&old), service(&new));
-    let pair = (old.as_ref().unwrap_or(&empty), new.as_ref().unwrap_or(&empty));
-    compare(pair, spec, (spec.live, "<service>"), &mut found);
+    let (old, new) = (old.as_ref().unwrap_or(&empty), new.as_ref().unwrap_or(&empty));
+    compare(ElementVersions { old, new }, spec, spec.live, "<service>", &mut found);
     found
 }
 
 fn compare(
-    (old, new): (&XmlElement, &XmlElement),
+    ElementVersions { old, new }: ElementVersions<'_>,
     spec: &'static ElementSpec,
-    (live, place): (bool, &str),
+    live: bool,
+    place: &str,
     found: &mut Vec<ConfigurationChange>,
 ) {
     for attribute in spec.attributes {
@@ -107,7 +114,9 @@ fn compare(
             let live = live || inner.live;
             let place = format!("{place}{key}");
             match (before.get(key), after.get(key)) {
-                (Some(old), Some(new)) => compare((old, new), inner, (live, &place), found),
+                (Some(old), Some(new)) => {
+                    compare(ElementVersions { old, new }, inner, live, &place, found)
+                }
                 (Some(_), None) => {
                     found.push(ConfigurationChange {
                         place,

@@ -26,10 +26,13 @@ pub struct TextPosition {
 }
 
 /// How bad a finding is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// The file cannot be used.
+    #[default]
     Error,
     /// The file can be used; what it says is probably not what was meant.
     Warning,
@@ -48,7 +51,7 @@ impl fmt::Display for Severity {
 }
 
 /// One finding. Shown as `file:line:column: error: message (remedy)`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Diagnostic {
     /// The file, as it was named to the parser.
     pub file: PathBuf,
@@ -60,23 +63,64 @@ pub struct Diagnostic {
     pub message: String,
     /// What to do about it; may be empty.
     pub remedy: String,
+    #[serde(default)]
+    pub kind: DiagnosticKind,
+    /// The word that was probably meant in place of a misspelt one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suggestion: Option<String>,
 }
 
-/// End of each message about a value that was left empty: [`Diagnostic::is_blank`] looks for it.
-pub(crate) const EMPTY: &str = "=\"\" is empty";
-/// End of each message about a value that is still the placeholder of a template.
-pub(crate) const PLACEHOLDER: &str = " is the placeholder of a template";
+/// The findings that other code treats specially.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiagnosticKind {
+    /// An element or attribute that this release does not know.
+    UnknownName,
+    /// A value that the author of a template left to be filled in.
+    Blank,
+    /// A limit that only Linux has.
+    LinuxLimit,
+    #[default]
+    Other,
+}
 
-impl Diagnostic {
-    /// Whether it tells of a limit that only Linux has: such a message begins with that name.
-    pub fn concerns_only_linux(&self) -> bool {
-        self.message.starts_with("Linux ")
+/// What to do about a finding. A plain text converts into it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Remedy {
+    pub text: String,
+    /// See [`Diagnostic::suggestion`].
+    pub suggestion: Option<String>,
+    pub kind: DiagnosticKind,
+}
+
+impl Remedy {
+    /// Suggests `word`. The text shows it between `before` and `after`, such as quotes.
+    pub fn did_you_mean(before: &str, word: &str, after: &str) -> Self {
+        let text = format!("did you mean {before}{word}{after}?");
+        Self { suggestion: Some(word.to_owned()), ..text.into() }
     }
 
+    pub(crate) fn of_kind(kind: DiagnosticKind, remedy: impl Into<Self>) -> Self {
+        Self { kind, ..remedy.into() }
+    }
+}
+
+impl From<String> for Remedy {
+    fn from(text: String) -> Self {
+        Self { text, ..Self::default() }
+    }
+}
+
+impl From<&str> for Remedy {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
+impl Diagnostic {
     /// Whether it names a value that the author of a template left to be filled in.
     pub fn is_blank(&self) -> bool {
-        let blank = [EMPTY, PLACEHOLDER].iter().any(|end| self.message.ends_with(end));
-        self.severity == Severity::Error && blank
+        self.kind == DiagnosticKind::Blank
     }
 }
 
@@ -131,7 +175,7 @@ impl<'a> DiagnosticReport<'a> {
         &mut self,
         at: TextPosition,
         message: impl Into<String>,
-        remedy: impl Into<String>,
+        remedy: impl Into<Remedy>,
     ) {
         self.add(at, Severity::Error, message.into(), remedy.into());
     }
@@ -140,7 +184,7 @@ impl<'a> DiagnosticReport<'a> {
         &mut self,
         at: TextPosition,
         message: impl Into<String>,
-        remedy: impl Into<String>,
+        remedy: impl Into<Remedy>,
     ) {
         self.add(at, Severity::Warning, message.into(), remedy.into());
     }
@@ -149,20 +193,29 @@ impl<'a> DiagnosticReport<'a> {
         &mut self,
         at: TextPosition,
         message: impl Into<String>,
-        remedy: impl Into<String>,
+        remedy: impl Into<Remedy>,
     ) {
         self.add(at, Severity::Notice, message.into(), remedy.into());
     }
 
-    fn add(&mut self, at: TextPosition, severity: Severity, message: String, remedy: String) {
+    fn add(&mut self, at: TextPosition, severity: Severity, message: String, remedy: Remedy) {
         // An error is never dropped in favour of notices: the verdict must not change.
         let full = self.found.len() >= DIAGNOSTICS_MAX;
         if full && (severity != Severity::Error || self.has_errors()) {
             return;
         }
-        let (file, message, remedy) = (self.file.to_path_buf(), clipped(message), clipped(remedy));
-        let diagnostic =
-            Diagnostic { file, line: at.line, column: at.column, severity, message, remedy };
+        let Remedy { text, suggestion, kind } = remedy;
+        let (file, message, remedy) = (self.file.to_path_buf(), clipped(message), clipped(text));
+        let diagnostic = Diagnostic {
+            file,
+            line: at.line,
+            column: at.column,
+            severity,
+            message,
+            remedy,
+            kind,
+            suggestion,
+        };
         if !self.found.contains(&diagnostic) {
             self.found.push(diagnostic);
         }

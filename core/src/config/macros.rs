@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::{
-    error::{DiagnosticReport, TextPosition},
+    error::{DiagnosticReport, Remedy, TextPosition},
     suggest,
     xml::{self, XmlElement},
 };
@@ -96,8 +96,8 @@ impl MacroValues {
                     None => {
                         let near = suggest::nearest(name, self.known.keys().map(String::as_str));
                         let remedy = near.map_or_else(
-                            || format!("add <macro name=\"{name}\" value=\"...\"/>"),
-                            |near| format!("did you mean %{near}%?"),
+                            || format!("add <macro name=\"{name}\" value=\"...\"/>").into(),
+                            |near| Remedy::did_you_mean("%", near, "%"),
                         );
                         let message = format!(
                             "%{name}% is neither a macro nor a variable that scripts get (SAFE...)"

@@ -15,23 +15,29 @@ const COMPILED_BYTES_MAX: usize = 128 << 10;
 /// Longest name in a bracket expression, such as `alpha` in `[[:alpha:]]`, in characters.
 const NAME_MAX: usize = 32;
 
+/// Why a regular expression cannot be used.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub enum PatternError {
+    #[error("{0} is not understood: write the character itself")]
+    CollatingElement(String),
+    /// Only the last line of the library's message is shown, because the lines before it quote the
+    /// translated expression, which the user has not written.
+    #[error("{}", .0.to_string().lines().last().unwrap_or_default().trim_start_matches("error: "))]
+    Invalid(regex::Error),
+}
+
 /// Compiles an expression; the error is one line.
 ///
 /// # Errors
 /// It is not an expression, uses back references or look-around, or is too large.
-pub fn compile(text: &str) -> Result<Regex, String> {
+pub fn compile(text: &str) -> Result<Regex, PatternError> {
     let mut builder = RegexBuilder::new(&in_our_words(text)?);
     builder.unicode(false).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX);
-    builder.build().map_err(|error| {
-        let text = error.to_string();
-        // The crate draws the expression first; its last line says what is wrong.
-        let last = text.lines().last().unwrap_or_default();
-        last.trim_start_matches("error: ").to_owned()
-    })
+    builder.build().map_err(PatternError::Invalid)
 }
 
 /// Translates the bracket expressions of a POSIX expression into the crate's syntax.
-fn in_our_words(text: &str) -> Result<String, String> {
+fn in_our_words(text: &str) -> Result<String, PatternError> {
     let mut words = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(place) = rest.find(['\\', '[']) {
@@ -56,7 +62,7 @@ fn in_our_words(text: &str) -> Result<String, String> {
 type Translation = Option<(String, usize)>;
 
 /// Translates the bracket expression with which `text` begins; `None`: it is not closed.
-fn bracket(text: &str) -> Result<Translation, String> {
+fn bracket(text: &str) -> Result<Translation, PatternError> {
     let mut words = "[".to_owned();
     let mut rest = &text[1..];
     if let Some(negated) = rest.strip_prefix('^') {
@@ -84,7 +90,7 @@ fn bracket(text: &str) -> Result<Translation, String> {
 /// Translates a named element of a bracket expression: `[:digit:]`, `[.-.]` or `[=a=]`. `\d`, `\w`
 /// and `\s` keep the crate's meaning: in POSIX they are a backslash and a letter here, which nobody
 /// means.
-fn named(text: &str) -> Result<Translation, String> {
+fn named(text: &str) -> Result<Translation, PatternError> {
     let own = ["\\d", "\\D", "\\w", "\\W", "\\s", "\\S"];
     if let Some(own) = own.into_iter().find(|own| text.starts_with(own)) {
         return Ok(Some((own.to_owned(), own.len())));
@@ -99,7 +105,7 @@ fn named(text: &str) -> Result<Translation, String> {
         return match (begin, signs.next(), signs.next()) {
             ("[:", ..) => Ok(Some((whole.to_owned(), whole.len()))),
             (_, Some(sign), None) => Ok(Some((escaped(sign), whole.len()))),
-            _ => Err(format!("{whole} is not understood: write the sign itself")),
+            _ => Err(PatternError::CollatingElement(whole.to_owned())),
         };
     }
     Ok(None)
@@ -137,16 +143,25 @@ mod tests {
             assert!(!regex.is_match(refused.as_bytes()), "{text} does not match {refused}");
         }
         assert!(compile("[a").is_err());
-        assert!(compile("[[.hyphen.]]").expect_err("a name").contains("write the sign itself"));
+        assert!(
+            compile("[[.hyphen.]]")
+                .expect_err("a name")
+                .to_string()
+                .contains("write the character itself")
+        );
     }
 
     #[test]
     fn extended_expressions_compile_and_faults_are_one_line() {
         let regex = compile("^(tmp|cache)[[:digit:]]+\\.log$").expect("an expression");
         assert!(regex.is_match(b"cache12.log") && !regex.is_match(b"cache.log"));
-        assert_eq!(compile("(a").expect_err("unclosed"), "unclosed group");
-        assert!(compile("(a)\\1").expect_err("a back reference").contains("backreferences"));
-        assert!(compile("(a{1000}){1000}").expect_err("too large").contains("size limit"));
+        assert_eq!(compile("(a").expect_err("unclosed").to_string(), "unclosed group");
+        assert!(
+            compile("(a)\\1").expect_err("a back reference").to_string().contains("backreferences")
+        );
+        assert!(
+            compile("(a{1000}){1000}").expect_err("too large").to_string().contains("size limit")
+        );
         let nested = compile("^(a+)+$").expect("an expression");
         assert!(!nested.is_match(&[&[b'a'; 100_000][..], b"b"].concat()), "and in linear time");
         assert!(compile("\u{e9}t\u{e9}").expect("text").is_match("l'\u{e9}t\u{e9}".as_bytes()));

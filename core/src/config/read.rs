@@ -7,7 +7,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use crate::config::{
-    error::{DiagnosticReport, TextPosition},
+    error::{DiagnosticKind, DiagnosticReport, Remedy, TextPosition},
     schema::{
         AttributePresence, AttributeSpec, ElementOccurrence, ElementSpec, SettingSupport, ValueKind,
     },
@@ -84,7 +84,12 @@ fn check_attributes(
         let Some(known) = spec.attribute(&attribute.name) else {
             let names = spec.attributes.iter().map(|a| a.name);
             let message = format!("<{name}> has no attribute {}", attribute.name);
-            report.error(attribute.at, message, suggest::remedy(&attribute.name, names));
+            let remedy = suggest::remedy(&attribute.name, names);
+            report.error(
+                attribute.at,
+                message,
+                Remedy::of_kind(DiagnosticKind::UnknownName, remedy),
+            );
             continue;
         };
         if known.kind == ValueKind::Pattern && report.count_expression() > EXPRESSIONS_MAX {
@@ -130,7 +135,8 @@ fn unknown_element(
     let names = spec.children.iter().map(|c| c.name);
     let message = format!("<{}> is not known inside <{}>", child.name, parent.name);
     let near = suggest::nearest(&child.name, names.clone());
-    report.error(child.at, message, suggest::remedy(&child.name, names));
+    let remedy = suggest::remedy(&child.name, names);
+    report.error(child.at, message, Remedy::of_kind(DiagnosticKind::UnknownName, remedy));
     // Goes on inside under the name that was probably meant, to find what else is wrong there.
     if let Some(inner) = near.and_then(|near| spec.child(near)) {
         check(child, inner, true, report);

@@ -1,5 +1,7 @@
 //! Finds the known name that a misspelt one was probably meant to be.
 
+use crate::config::error::Remedy;
+
 /// Longest name that is compared, in characters; no known name is half as long.
 const LENGTH_MAX: usize = 64;
 
@@ -17,7 +19,7 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
         let longer = wanted.chars().count().max(candidate.chars().count());
         // Names of one letter have nothing in common unless they are equal.
         let limit = (longer / 3).max(1).min(longer.saturating_sub(1));
-        let distance = distance(&wanted, &candidate.to_lowercase());
+        let distance = strsim::osa_distance(&wanted, &candidate.to_lowercase());
         if distance <= limit && best.is_none_or(|(least, _)| distance < least) {
             best = Some((distance, candidate));
         }
@@ -26,35 +28,13 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
 }
 
 /// A remedy that names the nearest known name, or else all of them.
-pub fn remedy<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+pub fn remedy<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Remedy {
     let known: Vec<&str> = known.into_iter().collect();
     match nearest(name, known.iter().copied()) {
-        Some(candidate) => format!("did you mean \"{candidate}\"?"),
-        None if known.is_empty() => "remove it".to_owned(),
-        None => format!("known here: {}", known.join(", ")),
+        Some(candidate) => Remedy::did_you_mean("\"", candidate, "\""),
+        None if known.is_empty() => "remove it".into(),
+        None => format!("known here: {}", known.join(", ")).into(),
     }
-}
-
-/// Number of insertions, deletions, replacements and swaps of neighbours between two names.
-fn distance(left: &str, right: &str) -> usize {
-    let left: Vec<char> = left.chars().take(LENGTH_MAX).collect();
-    let right: Vec<char> = right.chars().take(LENGTH_MAX).collect();
-    let mut before: Vec<usize> = Vec::new();
-    let mut above: Vec<usize> = (0..=right.len()).collect();
-    for (row, &a) in left.iter().enumerate() {
-        let mut here = vec![row + 1];
-        for (column, &b) in right.iter().enumerate() {
-            let replace = above[column] + usize::from(a != b);
-            let mut least = replace.min(above[column + 1] + 1).min(here[column] + 1);
-            let swapped = row > 0 && column > 0 && a == right[column - 1] && left[row - 1] == b;
-            if swapped {
-                least = least.min(before[column - 1] + 1);
-            }
-            here.push(least);
-        }
-        before = std::mem::replace(&mut above, here);
-    }
-    above[right.len()]
 }
 
 #[cfg(test)]
@@ -69,17 +49,5 @@ mod tests {
         assert_eq!(nearest("HeartBeet", known), Some("heartbeat"));
         assert_eq!(nearest("farm", known), None);
         assert_eq!(nearest(&"heart".repeat(100_000), known), None);
-    }
-
-    #[test]
-    fn distance_is_symmetric_and_zero_only_for_equal_names() {
-        let names = ["", "a", "ab", "ba", "heartbeat", "hearbeat"];
-        for left in names {
-            for right in names {
-                assert_eq!(distance(left, right), distance(right, left));
-                assert_eq!(distance(left, right) == 0, left == right);
-            }
-        }
-        assert_eq!(distance("ab", "ba"), 1, "a swap of neighbours is one difference");
     }
 }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use crate::config::{
-    error::{EMPTY, PLACEHOLDER},
+    error::{DiagnosticKind, Remedy},
     module::VirtualMac,
     pattern,
     schema::ValueKind,
@@ -13,22 +13,24 @@ use crate::config::{
 };
 
 /// A finding about one value: what is wrong, and what to do.
-pub(crate) type ValueFault = (String, String);
+pub(crate) type ValueFault = (String, Remedy);
 
 /// What is wrong with `value` as a value of the attribute `name`, if anything.
 pub(crate) fn fault(name: &str, kind: &ValueKind, value: &str) -> Option<ValueFault> {
+    let blank = |remedy| Remedy::of_kind(DiagnosticKind::Blank, remedy);
     if value.ends_with("_TO_BE_DEFINED") || value == "TO_BE_DEFINED" {
-        let message = format!("{name}=\"{value}\"{PLACEHOLDER}");
-        return Some((message, format!("write the {}", kind.words())));
+        let message = format!("{name}=\"{value}\" is the placeholder of a template");
+        return Some((message, blank(format!("write the {}", kind.words()))));
     }
     if *kind == ValueKind::Text {
         return None;
     }
     if value.trim().is_empty() {
-        let message = format!("{name}{EMPTY}");
-        return Some((message, format!("fill it in: {}", kind.words())));
+        let message = format!("{name}=\"\" is empty");
+        return Some((message, blank(format!("fill it in: {}", kind.words()))));
     }
-    let wrong = |remedy: String| Some((format!("{name}=\"{value}\" is not allowed"), remedy));
+    let wrong =
+        |remedy: String| Some((format!("{name}=\"{value}\" is not allowed"), remedy.into()));
     let expected = || format!("expected: {}", kind.words());
     let check = |good: bool| if good { None } else { wrong(expected()) };
     match kind {
@@ -43,7 +45,7 @@ pub(crate) fn fault(name: &str, kind: &ValueKind, value: &str) -> Option<ValueFa
             Ok(_) | Err(TimeError::TooLarge) => {
                 let range = format!("{} and {}", DurationText(*least), DurationText(*most));
                 let message = format!("{name}=\"{value}\" is out of range");
-                Some((message, format!("it must be between {range}")))
+                Some((message, format!("it must be between {range}").into()))
             }
             Err(error) => Some(fault_of_time(name, value, unit.suffix(), error)),
         },
@@ -51,7 +53,7 @@ pub(crate) fn fault(name: &str, kind: &ValueKind, value: &str) -> Option<ValueFa
             Ok(count) if *least <= count && count <= *most => None,
             Ok(_) => {
                 let message = format!("{name}=\"{value}\" is out of range");
-                Some((message, format!("it must be between {least} and {most}")))
+                Some((message, format!("it must be between {least} and {most}").into()))
             }
             Err(_) => wrong(format!("expected: a whole number, {}", kind.words())),
         },
@@ -77,8 +79,8 @@ fn fault_of_choice(name: &str, value: &str, words: &[&str]) -> Option<ValueFault
         return None;
     }
     let remedy = suggest::nearest(value, words.iter().copied()).map_or_else(
-        || format!("expected: {}", words.join(", ")),
-        |word| format!("did you mean \"{word}\"?"),
+        || format!("expected: {}", words.join(", ")).into(),
+        |word| Remedy::did_you_mean("\"", word, "\""),
     );
     Some((format!("{name}=\"{value}\" is not allowed"), remedy))
 }
@@ -102,7 +104,7 @@ fn fault_of_time(name: &str, value: &str, unit: &str, error: TimeError) -> Value
         TimeError::ZeroInOtherUnit => format!("write 0 or 0{unit}"),
         TimeError::TooLarge => "write a smaller one".to_owned(),
     };
-    (message, remedy)
+    (message, remedy.into())
 }
 
 fn fault_of_address(name: &str, value: &str) -> Option<ValueFault> {
@@ -111,10 +113,10 @@ fn fault_of_address(name: &str, value: &str) -> Option<ValueFault> {
     }
     if is_host_name(value) && !value.chars().all(|c| c.is_ascii_digit() || c == '.') {
         let message = format!("{name}=\"{value}\" is a host name");
-        return Some((message, "write the numeric address, so that DNS is not needed".to_owned()));
+        return Some((message, "write the numeric address, so that DNS is not needed".into()));
     }
     let message = format!("{name}=\"{value}\" is not an address");
-    Some((message, "write IPv4 as 192.0.2.10 or IPv6 as 2001:db8::10".to_owned()))
+    Some((message, "write IPv4 as 192.0.2.10 or IPv6 as 2001:db8::10".into()))
 }
 
 fn fault_of_directory(name: &str, value: &str) -> Option<ValueFault> {
@@ -122,16 +124,16 @@ fn fault_of_directory(name: &str, value: &str) -> Option<ValueFault> {
     let inner = root_length(path).map(|length| &path[length..]);
     let Some(inner) = inner else {
         let message = format!("{name}=\"{value}\" is not an absolute path");
-        return Some((message, "begin it with / (Windows: with a drive, C:\\)".to_owned()));
+        return Some((message, "begin it with / (Windows: with a drive, C:\\)".into()));
     };
     let mut parts = inner.split(['/', '\\']).filter(|part| !part.is_empty());
     if parts.clone().next().is_none() {
         let message = format!("{name}=\"{value}\" is the root of a file system");
-        return Some((message, "name a directory below it".to_owned()));
+        return Some((message, "name a directory below it".into()));
     }
     if parts.any(|part| part == "." || part == "..") {
         let message = format!("{name}=\"{value}\" has a . or .. in it");
-        return Some((message, "write the path without them".to_owned()));
+        return Some((message, "write the path without them".into()));
     }
     None
 }
@@ -171,13 +173,13 @@ fn fault_of_pattern(name: &str, value: &str) -> Option<ValueFault> {
         () => return fault_of_expression(name, value, pattern),
     };
     let message = format!("{name}=\"{value}\": {problem}");
-    Some((message, "correct the regular expression; * alone is .*".to_owned()))
+    Some((message, "correct the regular expression; * alone is .*".into()))
 }
 
 fn fault_of_expression(name: &str, value: &str, pattern: &str) -> Option<ValueFault> {
     let problem = pattern::compile(pattern).err()?;
     let message = format!("{name}=\"{value}\": {problem}");
-    Some((message, "correct the regular expression, or write it in simpler ones".to_owned()))
+    Some((message, "correct the regular expression, or write it in simpler ones".into()))
 }
 
 /// A numeric address, without the brackets that IPv6 may have.

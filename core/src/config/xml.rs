@@ -12,7 +12,7 @@ use quick_xml::{
 };
 
 use crate::config::{
-    error::{DiagnosticReport, TextPosition},
+    error::{DiagnosticReport, Remedy, TextPosition},
     suggest,
     text::{TEXT_BYTES_MAX, too_large},
     xml::{
@@ -155,14 +155,14 @@ impl TreeBuilder<'_, '_, '_> {
                 }
                 Ok(Event::End(tag)) => self.end(tag.name().0.trim(), begin, &mut forgiven),
                 Ok(Event::Text(text)) => {
-                    self.text(&text, (begin, offset(reader.buffer_position())));
+                    self.text(&text, begin, offset(reader.buffer_position()));
                 }
                 Ok(Event::GeneralRef(name)) => {
-                    self.reference(&name, (begin, offset(reader.buffer_position())));
+                    self.reference(&name, begin, offset(reader.buffer_position()));
                 }
                 Ok(Event::CData(section)) => {
                     let begin = begin + CDATA.len();
-                    self.append(&section, (begin, begin), true);
+                    self.append(&section, begin, begin, true);
                 }
                 Ok(Event::DocType(inside)) => self.document_type(&inside, begin),
                 Ok(Event::Comment(_) | Event::Decl(_) | Event::PI(_)) => {}
@@ -191,7 +191,7 @@ impl TreeBuilder<'_, '_, '_> {
         self.index.position(self.repaired.original(offset))
     }
 
-    fn error(&mut self, offset: usize, message: String, remedy: impl Into<String>) {
+    fn error(&mut self, offset: usize, message: String, remedy: impl Into<Remedy>) {
         self.report.error(self.place(offset), message, remedy);
     }
 
@@ -314,7 +314,7 @@ impl TreeBuilder<'_, '_, '_> {
             self.open.last().is_some_and(|e| e.children.last().is_some_and(|c| c.name == name));
         if !closed_already && suggest::nearest(name, [inner.as_str()]).is_some() {
             let message = format!("</{name}> does not match <{inner}> of line {line}");
-            self.error(begin, message, format!("did you mean </{inner}>?"));
+            self.error(begin, message, Remedy::did_you_mean("</", &inner, ">"));
             return self.close();
         }
         self.stray_end(name, begin);
@@ -331,7 +331,7 @@ impl TreeBuilder<'_, '_, '_> {
         }
         let (at, name) = (inner.at, inner.name.clone());
         let message = format!("<{name}> opens again inside <{name}> of line {}", outer.at.line);
-        self.report.error(at, message, format!("did you mean </{name}>?"));
+        self.report.error(at, message, Remedy::did_you_mean("</", &name, ">"));
         let following = self.open.pop().map(|inner| inner.children).unwrap_or_default();
         self.close();
         let around = self.open.last_mut().expect("the end tag's own element is still open");
@@ -355,24 +355,24 @@ impl TreeBuilder<'_, '_, '_> {
     }
 
     /// `begin` and `end` are its offsets in the repaired text.
-    fn text(&mut self, text: &str, (begin, end): (usize, usize)) {
+    fn text(&mut self, text: &str, begin: usize, end: usize) {
         if self.open.is_empty() && !text.trim().is_empty() {
             let blanks = text.len() - text.trim_start().len();
             let word: String = text.trim().chars().take(20).collect();
             let message = format!("text \"{word}\" outside of any element");
             return self.error(begin + blanks, message, "remove it, or put it into a comment");
         }
-        self.append(text, (begin, end), false);
+        self.append(text, begin, end, false);
     }
 
-    fn reference(&mut self, name: &str, (begin, end): (usize, usize)) {
+    fn reference(&mut self, name: &str, begin: usize, end: usize) {
         match unescape(&format!("&{name};")) {
-            Ok(text) => self.append(&text, (begin, end), false),
+            Ok(text) => self.append(&text, begin, end, false),
             Err(error) => self.error(begin, error.to_string(), "write & as &amp;"),
         }
     }
 
-    fn append(&mut self, text: &str, (begin, end): (usize, usize), cdata: bool) {
+    fn append(&mut self, text: &str, begin: usize, end: usize, cdata: bool) {
         let (at, end) = (self.place(begin), self.place(end));
         match self.open.last_mut() {
             Some(element) => match element.sections.last_mut() {

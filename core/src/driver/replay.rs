@@ -10,6 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{ENTRY_BYTES_MAX, JournalEntry, MARK, SegmentOpening, VERSION, digest};
 use crate::{
     image,
+    image::ImageError,
     machine::{Machine, Out},
     time::Instant,
 };
@@ -24,7 +25,7 @@ pub enum ReplayEvent<'a, I, A> {
     },
     /// The machine is told this; `None`: time has passed.
     Told(Option<&'a I>),
-    Ordered(&'a [A]),
+    Commanded(&'a [A]),
     /// The machine broke an invariant, with this message; a daemon ends then.
     Broke(&'a str),
     /// A daemon of another version was told this. What it ordered cannot be repeated here.
@@ -113,7 +114,7 @@ where
         let mut machine: M = match image::decode(image) {
             Ok(machine) => machine,
             Err(error) => {
-                replay.leave_out(SkippedPart::Damaged(error));
+                replay.leave_out(SkippedPart::Damaged(error.to_string()));
                 before = None;
                 continue;
             }
@@ -185,11 +186,11 @@ impl Replay {
         let mut out = Out::new();
         let mut end = SegmentEnd::Whole;
         while !steps.is_empty() {
-            let (JournalEntry { now, input }, ordered) = match next(&mut steps) {
+            let (JournalEntry { now, input }, commanded) = match next(&mut steps) {
                 Ok(Some(step)) => step,
                 Ok(None) => return SegmentEnd::Torn,
                 Err(error) => {
-                    self.leave_out(SkippedPart::Damaged(error));
+                    self.leave_out(SkippedPart::Damaged(error.to_string()));
                     return SegmentEnd::Apart;
                 }
             };
@@ -205,15 +206,15 @@ impl Replay {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("?");
                 show(at, Some(machine), ReplayEvent::Broke(text));
-                if ordered.is_some() {
+                if commanded.is_some() {
                     self.differs(at, format!("the machine breaks here only: {text}"));
                 }
                 return SegmentEnd::Apart;
             }
-            show(at, Some(machine), ReplayEvent::Ordered(out.as_slice()));
-            match ordered {
+            show(at, Some(machine), ReplayEvent::Commanded(out.as_slice()));
+            match commanded {
                 None => return SegmentEnd::Torn,
-                Some(ordered) if ordered != digest(out.as_slice()) => {
+                Some(commanded) if commanded != digest(out.as_slice()) => {
                     self.differs(at, "the machine orders something else".to_owned());
                     end = SegmentEnd::Apart;
                 }
@@ -278,22 +279,21 @@ fn open(segment: &[u8]) -> Result<JournalSegment<'_>, SkippedPart> {
 type JournalStep<I> = (JournalEntry<I>, Option<[u8; 4]>);
 
 /// Takes the next step. `None`: it is torn.
-fn next<I: DeserializeOwned>(steps: &mut &[u8]) -> Result<Option<JournalStep<I>>, String> {
+fn next<I: DeserializeOwned>(steps: &mut &[u8]) -> Result<Option<JournalStep<I>>, ImageError> {
     let Some((length, rest)) = steps.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
     if length > ENTRY_BYTES_MAX {
-        return Err(format!("an entry of {length} bytes"));
+        return Err(ImageError::TooLong(length));
     }
     let Some((body, rest)) = rest.split_at_checked(length) else { return Ok(None) };
     let entry = decode(body)?;
-    let (ordered, rest) = rest.split_first_chunk().map_or((None, rest), |(o, r)| (Some(*o), r));
+    let (commanded, rest) = rest.split_first_chunk().map_or((None, rest), |(o, r)| (Some(*o), r));
     *steps = rest;
-    Ok(Some((entry, ordered)))
+    Ok(Some((entry, commanded)))
 }
 
-fn decode<I: DeserializeOwned>(body: &[u8]) -> Result<JournalEntry<I>, String> {
+fn decode<I: DeserializeOwned>(body: &[u8]) -> Result<JournalEntry<I>, ImageError> {
     let config = bincode::config::standard().with_limit::<ENTRY_BYTES_MAX>();
-    let (entry, used) =
-        bincode::serde::decode_from_slice(body, config).map_err(|error| error.to_string())?;
-    if used == body.len() { Ok(entry) } else { Err("an entry has bytes left over".to_owned()) }
+    let (entry, used) = bincode::serde::decode_from_slice(body, config)?;
+    if used == body.len() { Ok(entry) } else { Err(ImageError::TrailingBytes) }
 }

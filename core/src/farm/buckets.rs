@@ -41,7 +41,7 @@ const LEVELLED_MAX: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct BucketPlan {
     powers: Vec<u64>,
-    orders: Vec<Vec<MemberSlot>>,
+    commands: Vec<Vec<MemberSlot>>,
 }
 
 /// The owner of each bucket; `None`: no node of the group shares.
@@ -52,7 +52,7 @@ impl BucketPlan {
     pub fn new(powers: &[u32]) -> Self {
         let powers: Vec<u64> = powers.iter().map(|power| u64::from(*power)).collect();
         let nodes = powers.iter().filter(|power| **power > 0).count();
-        let mut plan = Self { powers, orders: vec![Vec::new(); BUCKETS] };
+        let mut plan = Self { powers, commands: vec![Vec::new(); BUCKETS] };
         for place in 0..nodes {
             plan.deal_place(place);
         }
@@ -67,8 +67,8 @@ impl BucketPlan {
 
     /// The owner of a bucket when these members share.
     pub fn owner(&self, bucket: u8, sharing: MemberSet) -> Option<MemberSlot> {
-        let order = self.orders.get(usize::from(bucket))?;
-        order.iter().copied().find(|slot| sharing.contains(*slot))
+        let command = self.commands.get(usize::from(bucket))?;
+        command.iter().copied().find(|slot| sharing.contains(*slot))
     }
 
     /// The owner of every bucket when these members share.
@@ -89,23 +89,23 @@ impl BucketPlan {
     }
 
     /// The order in which nodes own a bucket.
-    pub fn order(&self, bucket: u8) -> &[MemberSlot] {
-        self.orders.get(usize::from(bucket)).map_or(&[], Vec::as_slice)
+    pub fn command(&self, bucket: u8) -> &[MemberSlot] {
+        self.commands.get(usize::from(bucket)).map_or(&[], Vec::as_slice)
     }
 
     /// Decides who is at position `place` in the order of every bucket.
     fn deal_place(&mut self, place: usize) {
         let mut orphans: BTreeMap<MemberSet, Vec<usize>> = BTreeMap::new();
-        for (bucket, order) in self.orders.iter().enumerate() {
-            orphans.entry(order.iter().copied().collect()).or_default().push(bucket);
+        for (bucket, command) in self.commands.iter().enumerate() {
+            orphans.entry(command.iter().copied().collect()).or_default().push(bucket);
         }
         for (lost, orphans) in orphans {
             let left = self.hosts().minus(lost);
             let candidates = self.eligible(left);
             let mut counts = vec![0; self.powers.len()];
             if place < LEVELLED_MAX {
-                for order in &self.orders {
-                    if let Some(slot) = order.iter().find(|slot| !lost.contains(**slot)) {
+                for command in &self.commands {
+                    if let Some(slot) = command.iter().find(|slot| !lost.contains(**slot)) {
                         counts[usize::from(slot.0)] += 1;
                     }
                 }
@@ -113,7 +113,7 @@ impl BucketPlan {
             for bucket in orphans {
                 let slot = self.neediest(candidates, &counts, bucket);
                 counts[usize::from(slot.0)] += 1;
-                self.orders[bucket].push(slot);
+                self.commands[bucket].push(slot);
             }
         }
     }

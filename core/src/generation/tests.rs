@@ -30,7 +30,7 @@ fn live(happenings: &[Happening]) -> [(Lineage, Vec<Generation>); 2] {
             Happening::Advance(which) => {
                 let (lineage, past) = &mut copies[usize::from(which)];
                 let creator = NodeId(u16::from(which));
-                let generation = lineage.successor(creator, nonce as u64, Origin::Solo);
+                let generation = lineage.successor(creator, nonce as u64, Origin::Standalone);
                 lineage.advance(generation);
                 past.push(generation);
             }
@@ -92,7 +92,7 @@ proptest! {
         target.adopt(&source);
         prop_assert_eq!(compare(&source, &target), Relation::Same);
         prop_assert_eq!(target.copy, CopyState::Consistent);
-        source.advance(source.successor(NodeId(0), 1_001, Origin::Solo));
+        source.advance(source.successor(NodeId(0), 1_001, Origin::Standalone));
         prop_assert_eq!(compare(&source, &target), Relation::LocalNewer);
     }
 

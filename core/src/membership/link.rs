@@ -24,7 +24,7 @@ const RETIRED_MAX: usize = 8;
 
 /// What a received heartbeat turned out to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HeartbeatVerdict {
+pub enum HeartbeatOutcome {
     /// Late, repeated, or of an ended run: says nothing about the present.
     Stale,
     /// New, but its sender has not acknowledged anything of this run of ours: it may have been
@@ -118,7 +118,7 @@ impl HeartbeatSession {
         incarnation: Incarnation,
         number: u64,
         heard: Option<(Incarnation, u64)>,
-    ) -> HeartbeatVerdict {
+    ) -> HeartbeatOutcome {
         if self.peer != Some(incarnation) {
             if let Some(place) = self.retired.iter().position(|(run, _)| *run == incarnation) {
                 // A delayed datagram of an earlier run may arrive after the first one of a later
@@ -126,7 +126,7 @@ impl HeartbeatSession {
                 // since.
                 let since = self.retired[place].1;
                 if heard.is_none_or(|(run, n)| run != self.incarnation || n <= since) {
-                    return HeartbeatVerdict::Stale;
+                    return HeartbeatOutcome::Stale;
                 }
                 self.retired.remove(place);
             }
@@ -142,7 +142,7 @@ impl HeartbeatSession {
         }
         let last = self.per_link.entry(link).or_insert(0);
         if number <= *last {
-            return HeartbeatVerdict::Stale;
+            return HeartbeatOutcome::Stale;
         }
         *last = number;
         let latest = number > self.peer_number;
@@ -151,7 +151,7 @@ impl HeartbeatSession {
         let mut restarted = false;
         if !self.proven {
             if answered.is_none() {
-                return HeartbeatVerdict::Unproven;
+                return HeartbeatOutcome::Unproven;
             }
             self.proven = true;
             restarted = std::mem::replace(&mut self.known, true);
@@ -163,7 +163,7 @@ impl HeartbeatSession {
                 .find(|(sent, _)| *sent == n)
                 .map(|&(number, sent)| AcknowledgedHeartbeat { number, sent })
         });
-        HeartbeatVerdict::Fresh { restarted, latest, echo }
+        HeartbeatOutcome::Fresh { restarted, latest, echo }
     }
 }
 

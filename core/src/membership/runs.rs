@@ -53,7 +53,7 @@ pub struct RunSighting {
 
 /// What to do with a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RunVerdict {
+pub enum RunAdmission {
     /// Its run is the believed one, now or already.
     Believed,
     /// It is refused, and it is too early to say why.
@@ -102,20 +102,20 @@ pub struct MemberRuns {
 impl MemberRuns {
     /// Judges an authenticated datagram. A datagram of the believed run must have passed the replay
     /// window.
-    pub fn judge(&mut self, now: Instant, sighting: RunSighting) -> RunVerdict {
+    pub fn judge(&mut self, now: Instant, sighting: RunSighting) -> RunAdmission {
         let Some(mut believed) = self.believed.take() else {
             self.believed = Some(KnownRun::new(now, sighting));
-            return RunVerdict::Believed;
+            return RunAdmission::Believed;
         };
         if believed.run == sighting.run {
             believed.note(now, sighting);
             self.believed = Some(believed);
-            return RunVerdict::Believed;
+            return RunAdmission::Believed;
         }
         let (other, verdict) = match self.take_other(sighting.run) {
             Some(other) if sighting.counter <= other.counter => {
                 let highest = other.counter;
-                (other, RunVerdict::Repeated { highest })
+                (other, RunAdmission::Repeated { highest })
             }
             known => {
                 let mut other = known.unwrap_or_else(|| self.successor(now, sighting, &believed));
@@ -124,7 +124,7 @@ impl MemberRuns {
                 (other, verdict)
             }
         };
-        if verdict == RunVerdict::Believed {
+        if verdict == RunAdmission::Believed {
             self.replace(now, believed, other);
         } else {
             self.believed = Some(believed);
@@ -230,27 +230,31 @@ impl KnownRun {
     }
 
     /// Judges this run, which has just been heard, against the believed one.
-    fn contest(&mut self, now: Instant, believed: &Self) -> RunVerdict {
+    fn contest(&mut self, now: Instant, believed: &Self) -> RunAdmission {
         if mutant::active(Mutant::NewestRunWins) {
             let is_newer = self.run > believed.run;
-            return if is_newer { RunVerdict::Believed } else { RunVerdict::Undecided };
+            return if is_newer { RunAdmission::Believed } else { RunAdmission::Undecided };
         }
         let since = *self.refused_since.get_or_insert(now);
         self.is_duplicate |= believed.heard_at >= since + OVERLAP;
         if self.may_replace(now, believed) {
             if self.run > believed.run {
-                return RunVerdict::Believed;
+                return RunAdmission::Believed;
             }
             self.was_told_to_renumber = true;
-            return RunVerdict::Renumber { above: believed.run };
+            return RunAdmission::Renumber { above: believed.run };
         }
         if self.is_duplicate {
             let holder = *believed.addresses.last().expect("every run has an address");
             let is_outranked = believed.is_configured && !self.is_configured;
-            return RunVerdict::Duplicate { holder, is_outranked };
+            return RunAdmission::Duplicate { holder, is_outranked };
         }
         // The believed run may simply be between two datagrams.
-        if now.since(since) < SILENCE_SHORT { RunVerdict::Undecided } else { RunVerdict::Elsewhere }
+        if now.since(since) < SILENCE_SHORT {
+            RunAdmission::Undecided
+        } else {
+            RunAdmission::Elsewhere
+        }
     }
 
     fn may_replace(&self, now: Instant, believed: &Self) -> bool {

@@ -1,11 +1,10 @@
 //! Gives a running module new settings, or says why it cannot take them now.
 
-use super::{MirrorOrFarm, Module, ModuleSetup};
+use super::{MirrorOrFarm, Module};
 use crate::{
-    config::cluster::ClusterConfig,
     effect::Effect,
-    ids::{ModuleId, NodeId},
     machine::Out,
+    module::{LocalNode, NumberedModule},
     status::{Phase, State},
     time::Instant,
 };
@@ -26,15 +25,17 @@ impl Module {
     pub fn configure(
         &mut self,
         now: Instant,
-        (id, setup): (ModuleId, &ModuleSetup),
-        (cluster, node): (&ClusterConfig, NodeId),
+        NumberedModule { id, setup }: NumberedModule<'_>,
+        LocalNode { cluster, node }: LocalNode<'_>,
         out: &mut Out<Effect>,
     ) {
         match &mut self.kind {
-            MirrorOrFarm::Mirror(pair) => pair.configure(now, setup, (cluster, node)),
-            MirrorOrFarm::Farm(farm) => farm.configure((id, setup), (cluster, node)),
+            MirrorOrFarm::Mirror(pair) => pair.configure(now, setup, LocalNode { cluster, node }),
+            MirrorOrFarm::Farm(farm) => {
+                farm.configure(NumberedModule { id, setup }, LocalNode { cluster, node })
+            }
         }
         let links = setup.config.link_labels();
-        self.watch.configure(now, (&setup.name, &setup.config), &links, &mut self.kind, out);
+        self.watch.configure(now, setup, &links, &mut self.kind, out);
     }
 }

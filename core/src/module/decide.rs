@@ -68,46 +68,46 @@ pub enum Decision {
         /// Quarantine the files that differ, under the name of this generation. After a split
         /// brain it is the generation that this node gives up; for an initial sync or a forced
         /// primary it is `generation` itself.
-        keep_aside: Option<Generation>,
+        quarantine_as: Option<Generation>,
     },
 }
 
 pub fn decide(view: &RoleFacts<'_>) -> Decision {
     use Decision::{Promote, Wait};
-    if let Some(beat) = view.heard
-        && beat.signature != view.signature
+    if let Some(summary) = view.heard
+        && summary.signature != view.signature
     {
         return Wait(WaitReason::ConfigurationDiffers {
             local: view.signature,
-            remote: beat.signature,
+            remote: summary.signature,
         });
     }
     if view.discovering {
         return Wait(WaitReason::Transition);
     }
-    let Some(beat) = view.heard else { return without_peer(view) };
-    if beat.serving {
-        return beside_primary(view, beat);
+    let Some(summary) = view.heard else { return without_peer(view) };
+    if summary.serving {
+        return beside_primary(view, summary);
     }
     match view.requested {
         RequestedRole::Prim { force } => return requested_primary(view, force),
         // The other node cannot become primary: its copy is the older one.
         RequestedRole::Second
-            if beat.started
-                && beat.phase == Phase::NotReady
-                && matches!(standing(view, beat), PrimaryChoice::Mine) => {}
+            if summary.started
+                && summary.phase == Phase::NotReady
+                && matches!(standing(view, summary), PrimaryChoice::Mine) => {}
         RequestedRole::Second => return Wait(WaitReason::PeerNotReady),
         RequestedRole::None => {}
     }
     // Even with `failover="off"`, two started nodes decide by their data, as at any start.
-    if view.failover_off && !beat.started {
+    if view.failover_off && !summary.started {
         return Wait(WaitReason::FailoverOff);
     }
-    let stuck = view.impatient && beat.phase == Phase::NotReady;
-    if view.promised || beat.wanting && !stuck || is_about_to_take_over(view, beat) {
+    let stuck = view.impatient && summary.phase == Phase::NotReady;
+    if view.promised || summary.wanting && !stuck || is_about_to_take_over(view, summary) {
         return Wait(WaitReason::PeerNotReady);
     }
-    match standing(view, beat) {
+    match standing(view, summary) {
         PrimaryChoice::TheirTurn if stuck && !view.failover_off && !view.yielding => {
             Promote(origin(view))
         }
@@ -116,7 +116,7 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
         PrimaryChoice::Theirs | PrimaryChoice::TheirTurn if view.failover_off => {
             Wait(WaitReason::FailoverOff)
         }
-        PrimaryChoice::Theirs | PrimaryChoice::TheirTurn if view.yielding || beat.started => {
+        PrimaryChoice::Theirs | PrimaryChoice::TheirTurn if view.yielding || summary.started => {
             Wait(WaitReason::PeerNotReady)
         }
         PrimaryChoice::Theirs | PrimaryChoice::TheirTurn => Wait(not_up_to_date(view)),
@@ -126,13 +126,13 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
 
 /// Whether the peer is still the secondary of this node's last run. It goes first, because it has
 /// every acknowledged write even if this node has come back from a snapshot.
-fn is_about_to_take_over(view: &RoleFacts<'_>, beat: &MirrorSummary) -> bool {
+fn is_about_to_take_over(view: &RoleFacts<'_>, summary: &MirrorSummary) -> bool {
     view.replicated
-        && beat.state == State::Second
-        && beat.started
-        && beat.failover
-        && usable(&beat.lineage)
-        && compare(view.lineage, &beat.lineage) == Relation::Same
+        && summary.state == State::Second
+        && summary.started
+        && summary.failover
+        && usable(&summary.lineage)
+        && compare(view.lineage, &summary.lineage) == Relation::Same
 }
 
 /// Which of two waiting nodes should be primary.
@@ -144,26 +144,26 @@ enum PrimaryChoice {
     Nobody(WaitReason),
 }
 
-fn standing(view: &RoleFacts<'_>, beat: &MirrorSummary) -> PrimaryChoice {
+fn standing(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
     if !view.replicated {
-        return by_rank(view, beat);
+        return by_rank(view, summary);
     }
     let mine = usable(view.lineage);
-    let theirs = usable(&beat.lineage);
-    match compare(view.lineage, &beat.lineage) {
+    let theirs = usable(&summary.lineage);
+    match compare(view.lineage, &summary.lineage) {
         Relation::BothBlank => PrimaryChoice::Nobody(WaitReason::NeverStarted),
         Relation::Same => match (mine, theirs) {
-            (true, true) => by_rank(view, beat),
+            (true, true) => by_rank(view, summary),
             (true, false) => PrimaryChoice::Mine,
             (false, true) => PrimaryChoice::Theirs,
             // Each node consented to the other's claim, and neither began the generation, which
             // would show here. Together they hold every acknowledged write, so either copy may be
             // promoted.
-            (false, false) => match (view.lineage.copy, beat.lineage.copy) {
-                (CopyState::Outdated, CopyState::Outdated) => by_rank(view, beat),
+            (false, false) => match (view.lineage.copy, summary.lineage.copy) {
+                (CopyState::Outdated, CopyState::Outdated) => by_rank(view, summary),
                 // The same, but one node has lost its copy since.
                 (CopyState::Outdated, CopyState::Inconsistent) => PrimaryChoice::Mine,
-                (CopyState::Inconsistent | CopyState::Unsettled, CopyState::Outdated) => {
+                (CopyState::Inconsistent | CopyState::NotFlushed, CopyState::Outdated) => {
                     PrimaryChoice::Theirs
                 }
                 _ => PrimaryChoice::Nobody(not_up_to_date(view)),
@@ -173,7 +173,7 @@ fn standing(view: &RoleFacts<'_>, beat: &MirrorSummary) -> PrimaryChoice {
         // This node consented to a claim, but the peer never began that generation: otherwise the
         // peer's copy would be the newer one.
         Relation::LocalNewer
-            if view.lineage.copy == CopyState::Outdated && beat.lineage.current.is_some() =>
+            if view.lineage.copy == CopyState::Outdated && summary.lineage.current.is_some() =>
         {
             PrimaryChoice::Mine
         }
@@ -191,9 +191,9 @@ fn standing(view: &RoleFacts<'_>, beat: &MirrorSummary) -> PrimaryChoice {
 
 /// Decides between equal copies: a started node goes before a stopped one, then the last primary,
 /// then the lower node id.
-fn by_rank(view: &RoleFacts<'_>, beat: &MirrorSummary) -> PrimaryChoice {
-    let mine = (!beat.started, view.was_primary, view.node < view.peer);
-    let theirs = (false, beat.was_primary, view.peer < view.node);
+fn by_rank(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
+    let mine = (!summary.started, view.was_primary, view.node < view.peer);
+    let theirs = (false, summary.was_primary, view.peer < view.node);
     if mine > theirs { PrimaryChoice::Mine } else { PrimaryChoice::TheirTurn }
 }
 
@@ -206,7 +206,7 @@ fn usable(lineage: &Lineage) -> bool {
 fn origin(view: &RoleFacts<'_>) -> Origin {
     match (view.lineage.current, view.was_primary) {
         (None, _) => Origin::Forced,
-        (Some(_), true) => Origin::Solo,
+        (Some(_), true) => Origin::Standalone,
         (Some(_), false) => Origin::Failover,
     }
 }
@@ -242,32 +242,33 @@ fn without_peer(view: &RoleFacts<'_>) -> Decision {
 
 fn requested_primary(view: &RoleFacts<'_>, force: bool) -> Decision {
     if view.lineage.copy == CopyState::Inconsistent && !force {
-        return Decision::Wait(WaitReason::HalfCopied);
+        return Decision::Wait(WaitReason::InconsistentCopy);
     }
     Decision::Promote(Origin::Forced)
 }
 
 /// The peer runs the application, or is about to.
-fn beside_primary(view: &RoleFacts<'_>, beat: &MirrorSummary) -> Decision {
+fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
     use Decision::{Follow, Wait};
-    let Some(generation) = beat.lineage.current else {
+    let Some(generation) = summary.lineage.current else {
         return Wait(WaitReason::PeerNotReady);
     };
-    if !beat.open {
+    if !summary.open {
         return Wait(WaitReason::PeerNotReady);
     }
-    match compare(view.lineage, &beat.lineage) {
-        Relation::Same => Follow { generation, keep_aside: None },
+    match compare(view.lineage, &summary.lineage) {
+        Relation::Same => Follow { generation, quarantine_as: None },
         Relation::RemoteNewer => {
-            let is_at_risk = view.replicated && may_hold_unreplicated(view.lineage, &beat.lineage);
-            Follow { generation, keep_aside: is_at_risk.then_some(generation) }
+            let is_at_risk =
+                view.replicated && may_hold_unreplicated(view.lineage, &summary.lineage);
+            Follow { generation, quarantine_as: is_at_risk.then_some(generation) }
         }
         Relation::Diverged | Relation::Unrelated => {
-            Follow { generation, keep_aside: view.lineage.current }
+            Follow { generation, quarantine_as: view.lineage.current }
         }
         // The primary runs on an older copy: somebody forced it. Never overwrite silently.
         Relation::LocalNewer => match view.requested {
-            RequestedRole::Second => Follow { generation, keep_aside: view.lineage.current },
+            RequestedRole::Second => Follow { generation, quarantine_as: view.lineage.current },
             _ => Wait(WaitReason::Diverged),
         },
         Relation::BothBlank => Wait(WaitReason::PeerNotReady),
@@ -285,8 +286,8 @@ fn may_hold_unreplicated(own: &Lineage, primary: &Lineage) -> bool {
 fn not_up_to_date(view: &RoleFacts<'_>) -> WaitReason {
     match view.lineage.copy {
         CopyState::Blank => WaitReason::NeverStarted,
-        CopyState::Inconsistent => WaitReason::HalfCopied,
-        CopyState::Unsettled => WaitReason::Volume(unsettled(view.heard)),
+        CopyState::Inconsistent => WaitReason::InconsistentCopy,
+        CopyState::NotFlushed => WaitReason::Volume(unsettled(view.heard)),
         CopyState::Outdated | CopyState::Consistent => WaitReason::NotUpToDate,
     }
 }
@@ -298,8 +299,8 @@ fn unsettled(peer: Option<&MirrorSummary>) -> String {
             "waiting for the other node (if that one never returns, `havre prim -m AM` here goes \
              on with this copy)"
         }
-        Some(beat) if !beat.started => "start the other node: `havre start -m AM` there",
-        Some(beat) if !usable(&beat.lineage) => {
+        Some(summary) if !summary.started => "start the other node: `havre start -m AM` there",
+        Some(summary) if !usable(&summary.lineage) => {
             "the other node does not hold its data any more; `havre prim -m AM` here goes on with \
              this copy, and the other node gets it"
         }
@@ -321,7 +322,7 @@ pub fn stays(node: NodeId, local: &Lineage, peer: NodeId, remote: &Lineage) -> b
         let g = lineage.current;
         let origin = g.map_or(0, |g| match g.origin {
             Origin::Forced => 3,
-            Origin::Solo => 2,
+            Origin::Standalone => 2,
             Origin::Failover => 1,
         });
         (origin, g.map_or(0, |g| g.number), std::cmp::Reverse(id))
@@ -343,11 +344,11 @@ mod tests {
 
     #[test]
     fn only_an_initial_sync_or_a_later_forced_generation_needs_a_quarantine() {
-        use Origin::{Failover, Forced, Solo};
+        use Origin::{Failover, Forced, Standalone};
         let own = lineage(&[Forced]);
-        assert!(may_hold_unreplicated(&Lineage::blank(), &lineage(&[Solo])));
+        assert!(may_hold_unreplicated(&Lineage::blank(), &lineage(&[Standalone])));
         assert!(may_hold_unreplicated(&own, &lineage(&[Forced, Forced])));
-        assert!(may_hold_unreplicated(&own, &lineage(&[Forced, Forced, Solo])));
-        assert!(!may_hold_unreplicated(&own, &lineage(&[Forced, Failover, Solo])));
+        assert!(may_hold_unreplicated(&own, &lineage(&[Forced, Forced, Standalone])));
+        assert!(!may_hold_unreplicated(&own, &lineage(&[Forced, Failover, Standalone])));
     }
 }

@@ -18,8 +18,8 @@
 //! [`FilterTable::until`](crate::filter::FilterTable::until).
 
 mod call;
+mod command;
 mod mode;
-mod order;
 mod procedure;
 mod roster;
 mod settings;
@@ -29,15 +29,15 @@ mod traffic;
 mod view;
 
 use crate::{
-    effect::{AddressRequest, Effect, ModuleOrder, ScriptName},
+    effect::{AddressRequest, Effect, ModuleCommand, ScriptName},
     event::{Actor, EventKind},
     farm::election::{self, FarmView},
     ids::NodeId,
     machine::{Machine, Out, earliest},
-    membership::link::HeartbeatVerdict,
+    membership::link::HeartbeatOutcome,
     module::{
         ModuleInput, ModuleStart,
-        record::{OrderNumbers, RecordWriter},
+        record::{CommandNumbers, RecordWriter},
         runner::{ModuleKind, ProcedureRunner},
     },
     mutant::{self, Mutant},
@@ -95,7 +95,7 @@ pub struct FarmModule {
     known: bool,
     evaluate_at: Option<Instant>,
     application: bool,
-    guarded: bool,
+    supervised: bool,
     told_shares: Vec<u16>,
     told_open: bool,
     /// The state from which the packet filter gets its table has changed.
@@ -104,11 +104,11 @@ pub struct FarmModule {
 
 impl FarmModule {
     pub fn new(settings: FarmSettings, beginning: &ModuleStart, now: Instant) -> Self {
-        let keeper = RecordWriter::new(settings.module, beginning.saved.record.clone());
-        let ops = OrderNumbers::new(settings.module, beginning.last_number);
+        let record_writer = RecordWriter::new(settings.module, beginning.saved.record.clone());
+        let ops = CommandNumbers::new(settings.module, beginning.last_number);
         Self {
             mode: FarmMode::Stopping,
-            runner: ProcedureRunner::new(keeper, ops, now),
+            runner: ProcedureRunner::new(record_writer, ops, now),
             roster: Roster::new(&settings),
             shares: FilterState::new(&settings, beginning.last_number),
             view: FarmView::default(),
@@ -125,7 +125,7 @@ impl FarmModule {
             known: !settings.filtered(),
             evaluate_at: None,
             application: false,
-            guarded: false,
+            supervised: false,
             told_shares: vec![0; settings.groups.len()],
             told_open: false,
             stale: true,
@@ -134,8 +134,8 @@ impl FarmModule {
     }
 
     /// See [`Module::owes_answer`](super::Module::owes_answer).
-    pub fn owes_answer(&self, from: NodeId, beat: &FarmSummary) -> bool {
-        self.roster.owes_answer(from, beat)
+    pub fn owes_answer(&self, from: NodeId, summary: &FarmSummary) -> bool {
+        self.roster.owes_answer(from, summary)
     }
 
     /// See [`Module::rouse`](super::Module::rouse).
@@ -145,7 +145,7 @@ impl FarmModule {
         }
     }
 
-    fn shape(&self) -> FarmProcedureOptions {
+    fn procedure_options(&self) -> FarmProcedureOptions {
         FarmProcedureOptions { script_control: self.settings.script_control }
     }
 
@@ -184,7 +184,7 @@ impl FarmModule {
     }
 
     fn booted(&mut self, now: Instant, start: bool, running: bool, out: &mut Out<Effect>) {
-        self.guarded = running;
+        self.supervised = running;
         if running && self.settings.own.is_some() && self.runner.may_resume(ScriptName::StartBoth) {
             self.application = true;
             self.shares.hold_everything();
@@ -199,18 +199,18 @@ impl FarmModule {
         &mut self,
         now: Instant,
         from: (NodeId, crate::ids::LinkId),
-        heard: HeartbeatVerdict,
-        beat: Option<FarmSummary>,
+        heard: HeartbeatOutcome,
+        summary: Option<FarmSummary>,
         out: &mut Out<Effect>,
     ) {
-        let HeartbeatVerdict::Fresh { latest, echo, .. } = heard else { return };
-        let Some(beat) = beat else { return };
+        let HeartbeatOutcome::Fresh { latest, echo, .. } = heard else { return };
+        let Some(summary) = summary else { return };
         let old = |awake| echo.is_none_or(|echo| echo.sent < awake);
         if self.awake_since.is_some_and(old) {
             return;
         }
         let mut events = Vec::new();
-        let said = latest.then_some((beat, echo.map(|echo| echo.sent)));
+        let said = latest.then_some((summary, echo.map(|echo| echo.sent)));
         self.stale |= self.roster.heard(now, from, said, &mut events);
         events.into_iter().for_each(|kind| self.notify(kind, out));
     }
@@ -293,7 +293,7 @@ impl FarmModule {
             }
             (FarmMode::Waiting(_), None) => {
                 self.transition(now, FarmMode::Rising, StateReason::Start, out);
-                self.begin(now, procedure::up(self.shape()), out);
+                self.begin(now, procedure::up(self.procedure_options()), out);
             }
             (FarmMode::Up, Some(reason)) => {
                 self.stop_to(now, &crate::module::procedure::StopGoal::Wait(reason), out);
@@ -316,11 +316,11 @@ impl FarmModule {
         let lowest = self.view.sharing.with(own).iter().next();
         let ours = lowest.and_then(|slot| self.settings.node_at(slot));
         let takes = !self.shares.claims().is_empty()
-            || self.roster.counted().any(|(_, beat)| !beat.claims.is_empty());
-        let goes_first = |(stranger, _, theirs): &(NodeId, u64, bool)| {
-            self.mode != FarmMode::Up || (!theirs, Some(*stranger)) < (!takes, ours)
+            || self.roster.counted().any(|(_, summary)| !summary.claims.is_empty());
+        let goes_first = |(outsider, _, theirs): &(NodeId, u64, bool)| {
+            self.mode != FarmMode::Up || (!theirs, Some(*outsider)) < (!takes, ours)
         };
-        let (_, remote, _) = self.roster.strangers_up().find(goes_first)?;
+        let (_, remote, _) = self.roster.outsiders_up().find(goes_first)?;
         Some(WaitReason::ConfigurationDiffers { local: self.settings.signature, remote })
     }
 
@@ -333,10 +333,10 @@ impl FarmModule {
         self.tell(out);
         let running =
             self.application || !matches!(self.mode, FarmMode::Stopped | FarmMode::Waiting(_));
-        if running != self.guarded && self.runner.start_after_cleaning.is_none() {
-            self.guarded = running;
+        if running != self.supervised && self.runner.start_after_cleaning.is_none() {
+            self.supervised = running;
             let until = running.then_some(Instant::FAR_FUTURE);
-            out.push(Effect::Guard { module: self.settings.module, until });
+            out.push(Effect::Watchdog { module: self.settings.module, until });
         }
     }
 
@@ -365,18 +365,18 @@ impl Machine for FarmModule {
             }
             ModuleInput::Started => {
                 if self.mode == FarmMode::Stopped {
-                    self.obey(now, ModuleOrder::Start, Actor::Boot, out);
+                    self.obey(now, ModuleCommand::Start, Actor::Boot, out);
                 }
             }
-            ModuleInput::HeardFarm { from, link, heard, beat } => {
-                self.heard(now, (from, link), heard, beat, out);
+            ModuleInput::HeardFarm { from, link, heard, summary } => {
+                self.heard(now, (from, link), heard, summary, out);
             }
             ModuleInput::OtherKey(from) => {
                 self.roster.foreign(from, now + self.settings.follower_timeout);
             }
-            ModuleInput::Ordered(request, order) => self.ordered(now, request, order, out),
+            ModuleInput::Commanded(request, command) => self.commanded(now, request, command, out),
             ModuleInput::Completed(op, outcome) => self.completed(now, op, outcome, out),
-            ModuleInput::Filter(news) => self.filter_news(now, news, out),
+            ModuleInput::Filter(event) => self.filter_event(now, event, out),
             // Only for mirrors.
             ModuleInput::Heard { .. }
             | ModuleInput::Claimed(_)
@@ -400,8 +400,8 @@ impl Machine for FarmModule {
         let listened = self.listening.take_if(|at| now >= *at).is_some();
         self.stale |= listened;
         self.evaluate_at = self.evaluate_at.filter(|at| now < *at);
-        if self.runner.patience.is_some_and(|at| now >= at) {
-            self.lose_patience(now, out);
+        if self.runner.grace_period.is_some_and(|at| now >= at) {
+            self.end_grace_period(now, out);
         }
         self.settle(now, out);
         self.hold = self.hold.filter(|at| now < *at);
@@ -413,6 +413,6 @@ impl Machine for FarmModule {
     fn deadline(&self) -> Option<Instant> {
         let waits = earliest(self.listening, self.evaluate_at);
         let members = earliest(self.roster.deadline(), self.hold);
-        earliest(earliest(waits, members), earliest(self.until, self.runner.patience))
+        earliest(earliest(waits, members), earliest(self.until, self.runner.grace_period))
     }
 }

@@ -21,16 +21,16 @@
 
 mod acquiring;
 mod call;
+mod command;
 mod consent;
 mod deferral;
 mod directory;
 mod edition;
-mod handback;
+mod failback;
 mod health;
 mod leaving;
 mod leftovers;
 mod mode;
-mod order;
 mod primary;
 mod resume;
 mod secondary;
@@ -46,7 +46,7 @@ use std::{
 };
 
 use crate::{
-    effect::{Effect, ModuleOrder, Outcome, SourceActivity, TakeoverFailure, VolumeNews},
+    effect::{Effect, ModuleCommand, Outcome, SourceActivity, TakeoverFailure, VolumeEvent},
     event::{Actor, EventKind},
     generation::Generation,
     ids::{Epoch, OpId, RequestId},
@@ -55,16 +55,16 @@ use crate::{
         ModuleStart,
         decide::RequestedRole,
         procedure::StopGoal,
-        record::{OrderNumbers, RecordWriter},
+        record::{CommandNumbers, RecordWriter},
         runner::{ModuleKind, ProcedureRunner},
         watch::ChecksRequest,
     },
     quorum,
     rng::Rng,
-    status::{KeptAside, Phase, ResyncProgress, State, StateReason, WaitReason},
+    status::{Phase, QuarantinedFiles, ResyncProgress, State, StateReason, WaitReason},
     storage::StorageMonitor,
     time::Instant,
-    wire::message::{Claim, ClaimVerdict, MirrorSummary},
+    wire::message::{Claim, ClaimDecision, MirrorSummary},
 };
 
 pub use self::settings::MirrorSettings;
@@ -72,7 +72,7 @@ use self::{
     deferral::DeferredGeneration,
     directory::DirectoryCheck,
     edition::EditionWatch,
-    handback::{Failback, PromotionStage},
+    failback::{Failback, PromotionStage},
     health::{AwaitedProof, ResyncWatch},
     leaving::DelayedStop,
     mode::{Admission, Following, FollowingProgress, MirrorMode, RoleSearch, SecondaryProgress},
@@ -99,11 +99,11 @@ pub enum MirrorInput {
     LinkChanged(String, bool),
     /// The peer asks for consent.
     Claimed(Claim),
-    Ordered(RequestId, ModuleOrder),
+    Commanded(RequestId, ModuleCommand),
     Quorum(quorum::QuorumAction),
     /// An effect was carried out, or failed.
     Completed(OpId, Outcome),
-    Volume(VolumeNews),
+    Volume(VolumeEvent),
     /// What the checks say.
     Told(ChecksRequest),
 }
@@ -115,7 +115,7 @@ pub enum MirrorAction {
     ClaimAnswer {
         /// Number of the claim.
         nonce: u64,
-        verdict: ClaimVerdict,
+        verdict: ClaimDecision,
     },
 }
 
@@ -140,7 +140,7 @@ pub enum MirrorRecordPurpose {
     /// This copy equals the primary's.
     Adopt,
     /// This primary goes on without the peer, in this generation.
-    Solo(Generation),
+    Standalone(Generation),
     /// The disk of this copy failed.
     Unfit,
     /// Nobody waits for it.
@@ -154,7 +154,7 @@ pub enum MirrorRecordPurpose {
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 struct MirrorPeer {
     alive: bool,
-    beat: Option<MirrorSummary>,
+    summary: Option<MirrorSummary>,
     shown: Option<(State, Phase)>,
     /// A claim that came before the heartbeat that it must agree with.
     early: Option<Claim>,
@@ -183,7 +183,7 @@ pub struct Mirror {
     unfit_at: Option<Instant>,
     application: bool,
     progress: Option<ResyncProgress>,
-    kept_aside: Vec<KeptAside>,
+    quarantined_folders: Vec<QuarantinedFiles>,
     /// How many differences between the copies a verification has found.
     differences: u32,
     /// Why replication does not work at present, as it was reported.
@@ -206,7 +206,7 @@ pub struct Mirror {
     /// What the data path answered to its last probe.
     activity: SourceActivity,
     /// When the secondary was last lost while it was in sync.
-    orphaned_at: Instant,
+    peer_lost_at: Instant,
     resync_watch: Option<ResyncWatch>,
     /// The orders of a fence that a hanging disk may block, each with the moment from which it is
     /// not awaited any more in that case.
@@ -240,11 +240,11 @@ const SWAP_LIMIT: Duration = Duration::from_secs(20);
 
 impl Mirror {
     pub fn new(settings: MirrorSettings, beginning: &ModuleStart, rng: Rng, now: Instant) -> Self {
-        let keeper = RecordWriter::new(settings.module, beginning.saved.record.clone());
-        let ops = OrderNumbers::new(settings.module, beginning.last_number);
+        let record_writer = RecordWriter::new(settings.module, beginning.saved.record.clone());
+        let ops = CommandNumbers::new(settings.module, beginning.last_number);
         Self {
             mode: MirrorMode::Fencing { from: State::Stop },
-            runner: ProcedureRunner::new(keeper, ops, now),
+            runner: ProcedureRunner::new(record_writer, ops, now),
             search: RoleSearch::default(),
             following: Following::default(),
             admission: Admission::default(),
@@ -259,7 +259,7 @@ impl Mirror {
             unfit_at: None,
             application: false,
             progress: None,
-            kept_aside: Vec::new(),
+            quarantined_folders: Vec::new(),
             differences: 0,
             trouble: None,
             turned_away: None,
@@ -270,10 +270,10 @@ impl Mirror {
             no_address: None,
             prepare_at: Instant::ZERO,
             promised_until: beginning.promises.peer_until,
-            storage: StorageMonitor::new(settings.shape.replicated),
+            storage: StorageMonitor::new(settings.procedure_options.replicated),
             proof: None,
             activity: SourceActivity::default(),
-            orphaned_at: now,
+            peer_lost_at: now,
             resync_watch: None,
             blockable: BTreeMap::new(),
             stop_goal: None,
@@ -300,17 +300,17 @@ impl Mirror {
                     self.start(now, RequestedRole::None, Actor::Boot, out);
                 }
             }
-            MirrorInput::Beat(beat) => self.heard(now, beat, out),
+            MirrorInput::Beat(summary) => self.heard(now, summary, out),
             MirrorInput::PeerAlive(alive) => self.peer_alive(now, alive, out),
             MirrorInput::LinkChanged(name, up) if name == self.settings.flow_name => {
                 self.peer.flow_is_down = !up;
             }
             MirrorInput::LinkChanged(..) => {}
             MirrorInput::Claimed(claim) => self.claimed(now, &claim, out),
-            MirrorInput::Ordered(request, order) => self.ordered(now, request, order, out),
-            MirrorInput::Quorum(news) => self.quorum_news(now, news, out),
+            MirrorInput::Commanded(request, command) => self.commanded(now, request, command, out),
+            MirrorInput::Quorum(event) => self.quorum_event(now, event, out),
             MirrorInput::Completed(op, outcome) => self.completed(now, op, outcome, out),
-            MirrorInput::Volume(news) => self.volume_news(now, news, out),
+            MirrorInput::Volume(event) => self.volume_event(now, event, out),
             MirrorInput::Told(told) => self.told(now, told, out),
         }
         self.settle(now, out);
@@ -343,8 +343,8 @@ impl Mirror {
         if self.unfit_at.is_some_and(|at| now >= at) {
             self.record_unfit(now, out);
         }
-        if self.runner.patience.is_some_and(|at| now >= at) {
-            self.lose_patience(now, out);
+        if self.runner.grace_period.is_some_and(|at| now >= at) {
+            self.end_grace_period(now, out);
         }
         if self.following.swap_until.is_some_and(|at| now >= at) {
             self.following.swap_until = None;
@@ -360,8 +360,10 @@ impl Mirror {
 
     pub fn deadline(&self) -> Option<Instant> {
         let soon = earliest(self.evaluate_at, self.following.again_at);
-        let late =
-            earliest(self.following.swap_until, earliest(self.parts_at(), self.runner.patience));
+        let late = earliest(
+            self.following.swap_until,
+            earliest(self.parts_at(), self.runner.grace_period),
+        );
         let disk = earliest(self.unfit_at, self.storage_deadline());
         earliest(earliest(soon, disk), earliest(late, self.leaves_at()))
     }
@@ -388,7 +390,7 @@ impl Mirror {
         if !self.mode.admits() {
             self.admission = Admission::default();
         }
-        if self.link() != Some(SecondaryProgress::Orphaned) {
+        if self.link() != Some(SecondaryProgress::PeerLost) {
             self.deferred = None;
         }
         if !matches!(self.mode, MirrorMode::Stopping { .. } | MirrorMode::Fencing { .. }) {
@@ -409,20 +411,20 @@ impl Mirror {
         self.note_application(out);
     }
 
-    fn quorum_news(
+    fn quorum_event(
         &mut self,
         now: Instant,
-        news: quorum::QuorumAction,
+        event: quorum::QuorumAction,
         out: &mut Out<MirrorAction>,
     ) {
-        match news {
+        match event {
             quorum::QuorumAction::Acquired { epoch, recorded } => {
-                self.right_held(now, epoch, recorded, out);
+                self.lease_held(now, epoch, recorded, out);
             }
-            quorum::QuorumAction::Refused(refusal) => self.right_refused(now, refusal, out),
+            quorum::QuorumAction::Refused(refusal) => self.lease_refused(now, refusal, out),
             quorum::QuorumAction::Committed(generation) => self.committed(now, generation, out),
             quorum::QuorumAction::Lost => {
-                self.notify(EventKind::RightLost, out);
+                self.notify(EventKind::LeaseLost, out);
                 self.fence(now, out);
             }
             // Questions to the peer, the witness and other hosts are sent by `module/pair.rs`.
@@ -444,7 +446,7 @@ impl Mirror {
         match self.mode {
             MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
-            | MirrorMode::Returning { .. }
+            | MirrorMode::FailingBack { .. }
             | MirrorMode::Stopping { .. } => {
                 self.lose_secondary(now, StateReason::NoHeartbeat, out);
             }
@@ -454,16 +456,16 @@ impl Mirror {
         }
     }
 
-    fn heard(&mut self, now: Instant, beat: MirrorSummary, out: &mut Out<MirrorAction>) {
-        let shown = (beat.state, beat.phase);
+    fn heard(&mut self, now: Instant, summary: MirrorSummary, out: &mut Out<MirrorAction>) {
+        let shown = (summary.state, summary.phase);
         if self.peer.shown != Some(shown) {
             self.peer.shown = Some(shown);
             self.notify(EventKind::RemoteChanged { to: Some(shown) }, out);
         }
-        self.peer.beat = Some(beat);
+        self.peer.summary = Some(summary);
         self.search.heir = false;
         self.editions_heard(now, out);
-        self.drop_overtaken_order(out);
+        self.drop_overtaken_command(out);
         match self.mode {
             MirrorMode::Waiting(_) => self.evaluate(now, out),
             MirrorMode::Acquiring { .. } => self.reconsider_acquiring(now, out),
@@ -471,7 +473,7 @@ impl Mirror {
             MirrorMode::Resuming { .. } => self.resume(now, out),
             MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
-            | MirrorMode::Returning { .. } => self.secondary_heard(now, out),
+            | MirrorMode::FailingBack { .. } => self.secondary_heard(now, out),
             MirrorMode::Secondary { .. } => self.primary_heard(now, out),
             _ => {}
         }
@@ -482,7 +484,7 @@ impl Mirror {
     }
 
     /// The peer's latest heartbeat, if it is heard.
-    fn beat(&self) -> Option<&MirrorSummary> {
-        self.peer.beat.as_ref().filter(|_| self.peer.alive)
+    fn summary(&self) -> Option<&MirrorSummary> {
+        self.peer.summary.as_ref().filter(|_| self.peer.alive)
     }
 }

@@ -8,14 +8,13 @@ mod configure;
 use std::{net::IpAddr, time::Duration};
 
 use crate::{
-    config::cluster::ClusterConfig,
     effect::{Effect, Outcome, Route},
     event::{Event, EventKind},
     ids::{LinkId, ModuleId, NodeId, OpId},
     machine::{Machine, Out, earliest},
-    membership::{self, Membership, link::HeartbeatVerdict},
+    membership::{self, Membership, link::HeartbeatOutcome},
     module::{
-        ModuleInput, ModuleSetup, ModuleStart, Promises,
+        LocalNode, ModuleInput, ModuleStart, NumberedModule, Promises,
         mirror::{self, Mirror},
         watch::{CheckedModule, ChecksRequest, LINKS_MAX, ModuleFacts},
     },
@@ -45,9 +44,9 @@ pub struct MirrorModule {
     timeout: Duration,
     /// How long the peer still counts this node as alive, at least, after the last heartbeat.
     believed: Duration,
-    guarded: Option<Instant>,
+    supervised: Option<Instant>,
     /// When to extend the guard's deadline, even if no input arrives.
-    guard_at: Option<Instant>,
+    watchdog_at: Option<Instant>,
     link_names: Vec<(LinkId, String)>,
     ping_targets: Vec<IpAddr>,
     ping: Option<OpId>,
@@ -59,8 +58,8 @@ pub struct MirrorModule {
 
 impl MirrorModule {
     pub fn new(
-        (id, setup): (ModuleId, &ModuleSetup),
-        (cluster, node): (&ClusterConfig, NodeId),
+        NumberedModule { id, setup }: NumberedModule<'_>,
+        LocalNode { cluster, node }: LocalNode<'_>,
         beginning: &ModuleStart,
         rng: Rng,
         now: Instant,
@@ -72,7 +71,7 @@ impl MirrorModule {
             .iter()
             .filter_map(|h| Some((cluster.lan_named(&h.name)?, h.timing, h.name.clone())))
             .collect();
-        let settings = mirror::MirrorSettings::new((id, setup), cluster, node);
+        let settings = mirror::MirrorSettings::new(id, setup, cluster, node);
         let lease = policy::lease_length(settings.timeout);
         let quorum = Quorum::new(
             quorum::QuorumSettings {
@@ -96,8 +95,8 @@ impl MirrorModule {
             peer: settings.peer,
             timeout: settings.timeout,
             believed: settings.believed(),
-            guarded: None,
-            guard_at: None,
+            supervised: None,
+            watchdog_at: None,
             link_names: links.iter().map(|(id, _, name)| (*id, name.clone())).collect(),
             ping_targets,
             ping: None,
@@ -112,7 +111,7 @@ impl MirrorModule {
         self.peer
     }
 
-    pub fn beat(&self) -> MirrorSummary {
+    pub fn summary(&self) -> MirrorSummary {
         self.mirror.beat_of(self.quorum.wanted())
     }
 
@@ -122,7 +121,7 @@ impl MirrorModule {
 
     pub fn status(&self, now: Instant) -> ModuleStatus {
         let mut status = self.mirror.status(now);
-        status.right_until = self.quorum.right_until();
+        status.lease_until = self.quorum.lease_until();
         status.epoch = self.quorum.epoch();
         if let Some(safeguards) = &mut status.safeguards {
             safeguards.witness_behind = self.quorum.witness_is_behind();
@@ -149,41 +148,41 @@ impl MirrorModule {
 
     /// Tells the guard until when this module may serve here if nothing more is heard of the
     /// daemon: the end of the right to run, and in any case before the peer gives this node up.
-    fn guard(&mut self, now: Instant, out: &mut Out<Effect>) {
+    fn watchdog(&mut self, now: Instant, out: &mut Out<Effect>) {
         // See `expire` for what follows if the daemon is late.
         let until = match (self.mirror.serving(), self.quorum.held()) {
             (true, true) => {
-                self.guard_at = Some(now + self.timeout / 8);
-                let right = self.quorum.right_until().unwrap_or(Instant::FAR_FUTURE);
+                self.watchdog_at = Some(now + self.timeout / 8);
+                let right = self.quorum.lease_until().unwrap_or(Instant::FAR_FUTURE);
                 Some(right.min(now + self.believed))
             }
             // The node is stopping, or asks for the right anew: the guard keeps its last deadline.
             (true, false) => {
-                self.guard_at = None;
+                self.watchdog_at = None;
                 return;
             }
             (false, _) => {
-                self.guard_at = None;
+                self.watchdog_at = None;
                 None
             }
         };
         let near =
             |told: Instant, until: Instant| until >= told && until.since(told) < self.timeout / 16;
-        let settled = match (self.guarded, until) {
+        let settled = match (self.supervised, until) {
             (Some(told), Some(until)) => near(told, until),
             (None, None) => true,
             _ => false,
         };
         if !settled {
-            self.guarded = until;
-            out.push(Effect::Guard { module: self.id, until });
+            self.supervised = until;
+            out.push(Effect::Watchdog { module: self.id, until });
         }
     }
 
     /// Fences the module if the guard's deadline has passed: the daemon did not run for too long,
     /// and the guard has stopped the application or is about to.
     fn expire(&mut self, now: Instant, out: &mut Out<Effect>) {
-        let acted = self.guarded.is_some_and(|until| now >= until);
+        let acted = self.supervised.is_some_and(|until| now >= until);
         if acted && self.quorum.held() && self.mirror.serving() {
             let mut steps = self.tell_quorum(now, quorum::QuorumInput::Release);
             steps.extend(
@@ -195,9 +194,9 @@ impl MirrorModule {
 
     /// See [`Module::rouse`](super::Module::rouse).
     pub fn rouse(&mut self, now: Instant, out: &mut Out<Effect>) {
-        if self.guarded.is_some_and(|until| now >= until) {
+        if self.supervised.is_some_and(|until| now >= until) {
             self.expire(now, out);
-            self.guard(now, out);
+            self.watchdog(now, out);
         }
     }
 
@@ -290,7 +289,7 @@ impl MirrorModule {
                 out.push(Effect::Ping { op, targets, limit: PING_LIMIT });
                 return Vec::new();
             }
-            news => return self.tell_mirror(now, mirror::MirrorInput::Quorum(news)),
+            event => return self.tell_mirror(now, mirror::MirrorInput::Quorum(event)),
         };
         out.push(Effect::Send { to, route: Route::All, message, after: None });
         Vec::new()
@@ -320,11 +319,11 @@ impl MirrorModule {
         &mut self,
         now: Instant,
         link: LinkId,
-        heard: HeartbeatVerdict,
-        beat: Option<MirrorSummary>,
+        heard: HeartbeatOutcome,
+        summary: Option<MirrorSummary>,
         out: &mut Out<Effect>,
     ) {
-        let (HeartbeatVerdict::Fresh { latest, echo, .. }, Some(beat)) = (heard, beat) else {
+        let (HeartbeatOutcome::Fresh { latest, echo, .. }, Some(summary)) = (heard, summary) else {
             return;
         };
         let steps = self.tell_membership(now, membership::MembershipInput::Heard(link));
@@ -332,15 +331,15 @@ impl MirrorModule {
         if !latest {
             return;
         }
-        if beat.serving {
+        if summary.serving {
             let steps = self.tell_quorum(now, quorum::QuorumInput::PeerServing);
             self.route(now, steps, out);
         }
-        if let Some(echo) = echo.filter(|_| beat.backing) {
+        if let Some(echo) = echo.filter(|_| summary.backing) {
             let steps = self.tell_quorum(now, quorum::QuorumInput::Backed(echo.sent));
             self.route(now, steps, out);
         }
-        let steps = self.tell_mirror(now, mirror::MirrorInput::Beat(beat));
+        let steps = self.tell_mirror(now, mirror::MirrorInput::Beat(summary));
         self.route(now, steps, out);
     }
 }
@@ -357,7 +356,7 @@ impl CheckedModule for MirrorModule {
         self.expire(now, out);
         let steps = self.tell_mirror(now, mirror::MirrorInput::Told(told));
         self.route(now, steps, out);
-        self.guard(now, out);
+        self.watchdog(now, out);
     }
 }
 
@@ -368,8 +367,8 @@ impl Machine for MirrorModule {
     fn handle(&mut self, now: Instant, input: ModuleInput, out: &mut Out<Effect>) {
         self.expire(now, out);
         let steps = match input {
-            ModuleInput::Heard { link, heard, beat } => {
-                self.heard(now, link, heard, beat, out);
+            ModuleInput::Heard { link, heard, summary } => {
+                self.heard(now, link, heard, summary, out);
                 Vec::new()
             }
             ModuleInput::Booted { start, running } => {
@@ -385,8 +384,8 @@ impl Machine for MirrorModule {
             ModuleInput::WitnessAnswered(reply) => {
                 self.tell_quorum(now, quorum::QuorumInput::WitnessAnswered(reply))
             }
-            ModuleInput::Ordered(request, order) => {
-                self.tell_mirror(now, mirror::MirrorInput::Ordered(request, order))
+            ModuleInput::Commanded(request, command) => {
+                self.tell_mirror(now, mirror::MirrorInput::Commanded(request, command))
             }
             ModuleInput::Completed(op, outcome) if self.ping == Some(op) => {
                 self.ping = None;
@@ -398,7 +397,7 @@ impl Machine for MirrorModule {
             ModuleInput::Completed(op, outcome) => {
                 self.tell_mirror(now, mirror::MirrorInput::Completed(op, outcome))
             }
-            ModuleInput::Volume(news) => self.tell_mirror(now, mirror::MirrorInput::Volume(news)),
+            ModuleInput::Volume(event) => self.tell_mirror(now, mirror::MirrorInput::Volume(event)),
             // Only for farms, or handled by the checks.
             ModuleInput::Filter(_)
             | ModuleInput::HeardFarm { .. }
@@ -406,7 +405,7 @@ impl Machine for MirrorModule {
             | ModuleInput::Watch(_) => Vec::new(),
         };
         self.route(now, steps, out);
-        self.guard(now, out);
+        self.watchdog(now, out);
     }
 
     fn handle_timeout(&mut self, now: Instant, out: &mut Out<Effect>) {
@@ -433,14 +432,14 @@ impl Machine for MirrorModule {
             self.route(now, steps, out);
         }
         if passed {
-            self.guard(now, out);
+            self.watchdog(now, out);
         }
     }
 
     fn deadline(&self) -> Option<Instant> {
         earliest(
             earliest(self.quorum.deadline(), self.membership.deadline()),
-            earliest(self.mirror.deadline(), self.guard_at),
+            earliest(self.mirror.deadline(), self.watchdog_at),
         )
     }
 }

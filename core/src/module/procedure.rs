@@ -41,6 +41,13 @@ pub enum StopGoal {
     Wait(WaitReason),
 }
 
+/// The generation in which a new primary writes, and when it begins.
+#[derive(Debug, Clone, Copy)]
+pub struct NextGeneration {
+    pub generation: Generation,
+    pub begins: GenerationStart,
+}
+
 impl StopGoal {
     /// What is shown while the stop is under way.
     pub fn reason(&self) -> StateReason {
@@ -74,14 +81,14 @@ pub struct StartOptions {
 }
 
 /// STOP to WAIT.
-pub fn start(shape: MirrorProcedureOptions, options: StartOptions) -> RunningProcedure {
+pub fn start(procedure_options: MirrorProcedureOptions, options: StartOptions) -> RunningProcedure {
     let mut steps = vec![ProcedureStep::Record(vec![RecordChange::Started(true), CHANGING])];
     if options.repeats_stop {
         steps.extend([StopPrim, StopBoth].map(ProcedureStep::Force));
     }
     steps.push(ProcedureStep::Script(Transition));
     steps.extend((!options.is_failback).then_some(ProcedureStep::Script(Prestart)));
-    if shape.replicated {
+    if procedure_options.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Prepare));
     }
     RunningProcedure::new(Goal::Started, State::Stop, State::Wait, ScriptAction::Start, steps)
@@ -102,10 +109,10 @@ pub fn look() -> RunningProcedure {
 /// WAIT or SECOND to ALONE, once the right to run is held. `handed`: the former primary says that
 /// it serves nothing any more, so its address can be taken with a short test.
 pub fn promote(
-    shape: MirrorProcedureOptions,
+    procedure_options: MirrorProcedureOptions,
     from: State,
     before: Vec<RecordChange>,
-    (generation, begins): (Generation, GenerationStart),
+    NextGeneration { generation, begins }: NextGeneration,
     handed: bool,
 ) -> RunningProcedure {
     let held = begins == GenerationStart::Deferred;
@@ -115,7 +122,11 @@ pub fn promote(
     changes.push(CHANGING);
     let mut steps = Vec::new();
     let settles = !mutant::active(Mutant::PromoteBeforeSettled);
-    if from == State::Second && shape.replicated && shape.on_receipt && settles {
+    if from == State::Second
+        && procedure_options.replicated
+        && procedure_options.on_receipt
+        && settles
+    {
         // What was received must be durable before the record calls this copy complete.
         steps.push(ProcedureStep::Volume(VolumeRequest::Settle));
     }
@@ -127,7 +138,7 @@ pub fn promote(
         steps.push(ProcedureStep::Script(StopSecond));
     }
     steps.push(ProcedureStep::Script(Transition));
-    if shape.replicated {
+    if procedure_options.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held }));
     }
     steps.push(if handed { ProcedureStep::AddressTake } else { ProcedureStep::AddressAdd });
@@ -163,14 +174,14 @@ pub fn vacate() -> RunningProcedure {
 
 /// Goes on as primary after a restart of the daemon alone: the application never stopped.
 pub fn resume(
-    shape: MirrorProcedureOptions,
+    procedure_options: MirrorProcedureOptions,
     before: Vec<RecordChange>,
     generation: Generation,
 ) -> RunningProcedure {
     let mut changes = before;
     changes.push(RecordChange::Advance(generation));
     let mut steps = vec![ProcedureStep::Commit(generation), ProcedureStep::Record(changes)];
-    if shape.replicated {
+    if procedure_options.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held: false }));
     }
     steps.push(ProcedureStep::AddressAdd);
@@ -179,17 +190,17 @@ pub fn resume(
 
 /// WAIT to SECOND. Before the first block is overwritten, the copy is durably inconsistent.
 pub fn follow(
-    shape: MirrorProcedureOptions,
+    procedure_options: MirrorProcedureOptions,
     source: NodeId,
     generation: Generation,
-    keep_aside: Option<Generation>,
+    quarantine_as: Option<Generation>,
     full: bool,
 ) -> RunningProcedure {
     let mut steps = vec![ProcedureStep::Record(vec![RecordChange::Inconsistent])];
     let starts = [Transition, StartBoth, StartSecond, StartSec];
     steps.extend(starts.map(ProcedureStep::Script));
-    if shape.replicated {
-        let follow = VolumeRequest::Follow { source, generation, keep_aside, full };
+    if procedure_options.replicated {
+        let follow = VolumeRequest::Follow { source, generation, quarantine_as, full };
         steps.push(ProcedureStep::Volume(follow));
     }
     RunningProcedure::new(Goal::Following, State::Wait, State::Second, ScriptAction::Start, steps)
@@ -205,14 +216,19 @@ pub fn after_repeated_stop(mut then: RunningProcedure) -> RunningProcedure {
 pub fn follow_again(source: NodeId, generation: Generation, full: bool) -> RunningProcedure {
     let steps = vec![
         ProcedureStep::Record(vec![RecordChange::Inconsistent]),
-        ProcedureStep::Volume(VolumeRequest::Follow { source, generation, keep_aside: None, full }),
+        ProcedureStep::Volume(VolumeRequest::Follow {
+            source,
+            generation,
+            quarantine_as: None,
+            full,
+        }),
     ];
     RunningProcedure::new(Goal::Following, State::Second, State::Second, ScriptAction::Start, steps)
 }
 
 /// Stops whatever runs.
 pub fn stop(
-    shape: MirrorProcedureOptions,
+    procedure_options: MirrorProcedureOptions,
     from: State,
     after: &StopGoal,
     clean: bool,
@@ -234,7 +250,7 @@ pub fn stop(
     };
     steps.extend(stops.iter().map(|s| ProcedureStep::Script(*s)));
     steps.push(ProcedureStep::AddressRemove);
-    if shape.replicated {
+    if procedure_options.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Close { clean }));
     }
     steps.push(ProcedureStep::Release);
@@ -251,14 +267,20 @@ pub fn stop(
 
 /// Stops without asking scripts first. Only the stop scripts can end an application that is not
 /// their descendant, such as a container, so they follow if it `may_run`.
-pub fn force_stop(shape: MirrorProcedureOptions, from: State, may_run: bool) -> RunningProcedure {
+pub fn force_stop(
+    procedure_options: MirrorProcedureOptions,
+    from: State,
+    may_run: bool,
+) -> RunningProcedure {
     let mut steps = vec![ProcedureStep::Kill, ProcedureStep::AddressRemove];
     if may_run {
-        steps.extend(shape.replicated.then_some(ProcedureStep::Volume(VolumeRequest::Fence)));
+        steps.extend(
+            procedure_options.replicated.then_some(ProcedureStep::Volume(VolumeRequest::Fence)),
+        );
         steps.push(ProcedureStep::Release);
         steps.extend([StopPrim, StopBoth].map(ProcedureStep::Force));
     }
-    if shape.replicated {
+    if procedure_options.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Close { clean: false }));
     }
     steps.extend([
@@ -276,12 +298,16 @@ pub fn end_leftovers() -> RunningProcedure {
 }
 
 /// What follows an emergency stop: address and application are gone already.
-pub fn after_fence(shape: MirrorProcedureOptions, from: State, goal: Goal) -> RunningProcedure {
+pub fn after_fence(
+    procedure_options: MirrorProcedureOptions,
+    from: State,
+    goal: Goal,
+) -> RunningProcedure {
     // The lease goes first, because the stop scripts may wait for a disk that hangs.
     let mut steps = vec![ProcedureStep::Release];
     steps.extend([StopPrim, StopBoth].map(ProcedureStep::Force));
     steps.extend([ProcedureStep::Kill, ProcedureStep::AddressRemove]);
-    if shape.replicated {
+    if procedure_options.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Close { clean: false }));
     }
     steps.push(ProcedureStep::Script(Transition));

@@ -15,12 +15,12 @@ const QUEUE_MAX: usize = 32;
 
 /// Numbers the orders of one module, so that completions find their way back.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub struct OrderNumbers {
+pub struct CommandNumbers {
     module: ModuleId,
     next: u64,
 }
 
-impl OrderNumbers {
+impl CommandNumbers {
     /// The first order gets the number behind `last`.
     pub const fn new(module: ModuleId, last: u64) -> Self {
         Self { module, next: last }
@@ -49,7 +49,7 @@ pub enum RecordChange {
     /// The directories hold another copy than the record describes: its history is forgotten.
     Renounced,
     /// From now on barriers of the primary return when this node has received their bytes.
-    Unsettled,
+    NotFlushed,
     /// Everything that was received is durable.
     Settled,
     /// The copy equals the source's, whose lineage this is.
@@ -77,7 +77,7 @@ impl RecordChange {
     fn apply(&self, record: &mut ModuleRecord) {
         let lineage = &mut record.lineage;
         record.unflushed = match self {
-            Self::Outdated => record.unflushed || lineage.copy == CopyState::Unsettled,
+            Self::Outdated => record.unflushed || lineage.copy == CopyState::NotFlushed,
             Self::Settled | Self::Advance(_) | Self::Adopt(_) => false,
             _ => record.unflushed,
         };
@@ -90,13 +90,13 @@ impl RecordChange {
             }
             Self::Inconsistent => lineage.copy = CopyState::Inconsistent,
             Self::Outdated if lineage.copy.is_whole() => lineage.copy = CopyState::Outdated,
-            Self::Unsettled if lineage.copy == CopyState::Consistent => {
-                lineage.copy = CopyState::Unsettled;
+            Self::NotFlushed if lineage.copy == CopyState::Consistent => {
+                lineage.copy = CopyState::NotFlushed;
             }
-            Self::Settled if lineage.copy == CopyState::Unsettled => {
+            Self::Settled if lineage.copy == CopyState::NotFlushed => {
                 lineage.copy = CopyState::Consistent;
             }
-            Self::Outdated | Self::Unsettled | Self::Settled => {}
+            Self::Outdated | Self::NotFlushed | Self::Settled => {}
             Self::Renounced => *lineage = Lineage::blank(),
             Self::Adopt(source) => lineage.adopt(source),
             Self::Retract(before) => {
@@ -181,7 +181,7 @@ impl<P: Clone> RecordWriter<P> {
         &mut self,
         changes: Vec<RecordChange>,
         purpose: P,
-        ops: &mut OrderNumbers,
+        ops: &mut CommandNumbers,
         out: &mut Out<impl From<Effect>>,
     ) {
         // While the disk hangs, each `start` and `forcestop` adds changes that nobody waits for.
@@ -193,7 +193,7 @@ impl<P: Clone> RecordWriter<P> {
         self.start(ops, out);
     }
 
-    fn start(&mut self, ops: &mut OrderNumbers, out: &mut Out<impl From<Effect>>) {
+    fn start(&mut self, ops: &mut CommandNumbers, out: &mut Out<impl From<Effect>>) {
         if self.flight.is_some() {
             return;
         }
@@ -215,7 +215,7 @@ impl<P: Clone> RecordWriter<P> {
         &mut self,
         op: OpId,
         ok: bool,
-        ops: &mut OrderNumbers,
+        ops: &mut CommandNumbers,
         out: &mut Out<impl From<Effect>>,
     ) -> Option<P> {
         let flight = self.flight.take_if(|f| f.op == op)?;
@@ -234,20 +234,20 @@ mod tests {
 
     #[test]
     fn a_change_to_another_generation_is_known_before_it_is_durable() {
-        let (mut ops, mut out) = (OrderNumbers::new(ModuleId(1), 0), Out::new());
-        let mut keeper = RecordWriter::new(ModuleId(1), ModuleRecord::blank());
+        let (mut ops, mut out) = (CommandNumbers::new(ModuleId(1), 0), Out::new());
+        let mut record_writer = RecordWriter::new(ModuleId(1), ModuleRecord::blank());
         let generation =
             Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Forced };
-        keeper.submit(vec![RecordChange::Started(true)], (), &mut ops, &mut out);
-        assert!(!keeper.advances());
-        keeper.submit(vec![RecordChange::Advance(generation)], (), &mut ops, &mut out);
+        record_writer.submit(vec![RecordChange::Started(true)], (), &mut ops, &mut out);
+        assert!(!record_writer.advances());
+        record_writer.submit(vec![RecordChange::Advance(generation)], (), &mut ops, &mut out);
         for _ in 0..2 {
-            assert!(keeper.advances());
+            assert!(record_writer.advances());
             let Some(Effect::Persist { op, .. }) = out.drain().next_back() else {
                 panic!("one change after the other is made durable");
             };
-            keeper.completed(op, true, &mut ops, &mut out);
+            record_writer.completed(op, true, &mut ops, &mut out);
         }
-        assert!(!keeper.advances());
+        assert!(!record_writer.advances());
     }
 }

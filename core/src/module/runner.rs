@@ -7,14 +7,14 @@
 use std::collections::VecDeque;
 
 use super::{
-    record::{OrderNumbers, RecordChange, RecordWriter},
+    record::{CommandNumbers, RecordChange, RecordWriter},
     script::{self, ScriptSettings},
     sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
 };
 use crate::{
     checks::ModuleCall,
     effect::{
-        AddressRequest, Answer, ApplicationCondition, Effect, ModuleOrder, Outcome, ScriptEnd,
+        AddressRequest, Answer, ApplicationCondition, Effect, ModuleCommand, Outcome, ScriptEnd,
         ScriptName,
     },
     event::{Actor, Event, EventKind, ModuleAction},
@@ -22,7 +22,7 @@ use crate::{
     image::StaticText,
     machine::Out,
     mutant::{self, Mutant},
-    status::{OrderRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
+    status::{CommandRefusal, Phase, Refusal, State, StateReason, VirtualIp, WaitReason},
     time::Instant,
 };
 
@@ -35,7 +35,7 @@ const LATER_MAX: usize = 4;
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub enum DeferredRequest {
     /// An order, and who gave it.
-    Order(ModuleOrder, Actor),
+    Command(ModuleCommand, Actor),
     /// A repair that the checks ask for.
     Call(ModuleCall),
 }
@@ -44,14 +44,14 @@ pub enum DeferredRequest {
 /// tells what a change of the record is for.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct ProcedureRunner<P> {
-    pub(super) keeper: RecordWriter<P>,
-    pub(super) ops: OrderNumbers,
+    pub(super) record_writer: RecordWriter<P>,
+    pub(super) ops: CommandNumbers,
     pub(super) sequence: Option<RunningProcedure>,
     /// Notices that wait for the sequence under way.
     pub(super) later: VecDeque<RunningProcedure>,
     pub(super) pending: Option<DeferredRequest>,
     /// When a start script that keeps a stop waiting is killed.
-    pub(super) patience: Option<Instant>,
+    pub(super) grace_period: Option<Instant>,
     /// Only these services are restarted at present.
     pub(super) services: Option<String>,
     /// The start script that failed, until it is decided what follows.
@@ -84,19 +84,19 @@ impl<P: Clone> ProcedureRunner<P> {
     fn stop_waits(&self) -> bool {
         matches!(
             self.pending,
-            Some(DeferredRequest::Order(ModuleOrder::Stop | ModuleOrder::Shutdown, _))
+            Some(DeferredRequest::Command(ModuleCommand::Stop | ModuleCommand::Shutdown, _))
         )
     }
 
-    pub fn new(keeper: RecordWriter<P>, ops: OrderNumbers, now: Instant) -> Self {
+    pub fn new(record_writer: RecordWriter<P>, ops: CommandNumbers, now: Instant) -> Self {
         Self {
-            noted: keeper.durable().application,
-            keeper,
+            noted: record_writer.durable().application,
+            record_writer,
             ops,
             sequence: None,
             later: VecDeque::new(),
             pending: None,
-            patience: None,
+            grace_period: None,
             services: None,
             halted: None,
             start_failed: None,
@@ -161,19 +161,25 @@ pub trait ModuleKind {
     /// Whether something is under way that must end before the next order.
     fn busy(&self) -> bool;
     /// Why an order makes no sense now.
-    fn refusal(&self, order: ModuleOrder) -> Option<OrderRefusal>;
+    fn refusal(&self, command: ModuleCommand) -> Option<CommandRefusal>;
     /// Whether a pending order waits for more than the sequence that has ended.
-    fn waits_on(&self, _: ModuleOrder) -> bool {
+    fn waits_on(&self, _: ModuleCommand) -> bool {
         false
     }
 
     /// The refusal as text for people.
-    fn refusal_text(&self, order: ModuleOrder) -> Option<String> {
-        Some(self.refusal(order)?.text(self.name()))
+    fn refusal_of(&self, command: ModuleCommand) -> Option<Refusal> {
+        Some(self.refusal(command)?.refusal(self.name()))
     }
 
     /// Carries out an order, now or after what is under way.
-    fn obey(&mut self, now: Instant, order: ModuleOrder, by: Actor, out: &mut Out<Self::Action>);
+    fn obey(
+        &mut self,
+        now: Instant,
+        command: ModuleCommand,
+        by: Actor,
+        out: &mut Out<Self::Action>,
+    );
     /// The checks ask it to wait.
     fn wait(&mut self, now: Instant, call: ModuleCall, out: &mut Out<Self::Action>);
     /// Gives the orders of a step that only this kind has; says what it waits for.
@@ -291,7 +297,7 @@ pub trait ModuleKind {
             }
             _ => return self.perform_own(now, step, out),
         };
-        Some(Awaited::Order(op))
+        Some(Awaited::Command(op))
     }
 
     /// Changes the record.
@@ -302,7 +308,7 @@ pub trait ModuleKind {
         out: &mut Out<Self::Action>,
     ) {
         let runner = self.runner();
-        runner.keeper.submit(changes, purpose, &mut runner.ops, out);
+        runner.record_writer.submit(changes, purpose, &mut runner.ops, out);
     }
 
     /// Orders a script with the arguments of the sequence under way.
@@ -315,10 +321,10 @@ pub trait ModuleKind {
         self.script_begins(name);
         let scripts = *self.scripts();
         let ProcedureRunner { sequence, services, ops, .. } = self.runner();
-        let (op, started, order) =
-            scripts.order(sequence.as_ref()?, (name, force), services, || ops.take())?;
+        let (op, started, command) =
+            scripts.command(sequence.as_ref()?, name, force, services, || ops.take())?;
         self.notify(started, out);
-        out.push(order.into());
+        out.push(command.into());
         Some(op)
     }
 
@@ -434,32 +440,33 @@ pub trait ModuleKind {
     }
 
     /// An administrator orders something: it is answered, and carried out if it makes sense.
-    fn ordered(
+    fn commanded(
         &mut self,
         now: Instant,
         request: RequestId,
-        order: ModuleOrder,
+        command: ModuleCommand,
         out: &mut Out<Self::Action>,
     ) {
         // A stop that has not begun yet is carried out first.
-        let follows = order == ModuleOrder::Start && self.runner().stop_waits();
-        let refusal = self.refusal_text(order).filter(|_| !follows);
+        let follows = command == ModuleCommand::Start && self.runner().stop_waits();
+        let refusal = self.refusal_of(command).filter(|_| !follows);
         let accepted = refusal.is_none();
         let answer = refusal.map_or(Answer::Accepted, Answer::Refused);
         out.push(Effect::Answer { request, answer }.into());
         if accepted {
-            self.obey(now, order, Actor::Administrator, out);
+            self.obey(now, command, Actor::Administrator, out);
         }
     }
 
     /// Keeps an order until the sequence under way has ended.
-    fn put_off(&mut self, now: Instant, order: ModuleOrder, by: Actor) {
+    fn put_off(&mut self, now: Instant, command: ModuleCommand, by: Actor) {
         let limit = self.scripts().nice_stop_timeout;
         let runner = self.runner();
-        let follows = order == ModuleOrder::Start && runner.stop_waits();
-        let order = if follows { ModuleOrder::StopStart } else { order };
-        runner.pending = Some(DeferredRequest::Order(order, by));
-        runner.patience = runner.patience.or(script::is_stopped_by(order).then_some(now + limit));
+        let follows = command == ModuleCommand::Start && runner.stop_waits();
+        let command = if follows { ModuleCommand::StopStart } else { command };
+        runner.pending = Some(DeferredRequest::Command(command, by));
+        runner.grace_period =
+            runner.grace_period.or(script::is_stopped_by(command).then_some(now + limit));
     }
 
     /// Carries out the order that waited, if no sequence is under way any more.
@@ -468,18 +475,18 @@ pub trait ModuleKind {
         if runner.sequence.is_some() {
             return;
         }
-        let (order, by) = match runner.pending.take() {
-            Some(DeferredRequest::Order(order, by)) => (order, by),
+        let (command, by) = match runner.pending.take() {
+            Some(DeferredRequest::Command(command, by)) => (command, by),
             Some(DeferredRequest::Call(call)) => return self.called(now, call, out),
             None => return,
         };
-        if self.waits_on(order) {
-            self.runner().pending = Some(DeferredRequest::Order(order, by));
+        if self.waits_on(command) {
+            self.runner().pending = Some(DeferredRequest::Command(command, by));
             return;
         }
-        match self.refusal_text(order) {
-            Some(text) => self.notify(EventKind::Failure(text), out),
-            None => self.obey(now, order, by, out),
+        match self.refusal_of(command) {
+            Some(text) => self.notify(EventKind::Failure(text.to_string()), out),
+            None => self.obey(now, command, by, out),
         }
     }
 
@@ -494,16 +501,16 @@ pub trait ModuleKind {
 
     /// A start script keeps a stop waiting for too long: it is killed, with all that scripts have
     /// started, before the stop scripts run.
-    fn lose_patience(&mut self, now: Instant, out: &mut Out<Self::Action>) {
+    fn end_grace_period(&mut self, now: Instant, out: &mut Out<Self::Action>) {
         let scripts = *self.scripts();
         let runner = self.runner();
-        runner.patience = None;
+        runner.grace_period = None;
         match runner.pending {
-            Some(DeferredRequest::Order(order, _)) if script::is_stopped_by(order) => {}
+            Some(DeferredRequest::Command(command, _)) if script::is_stopped_by(command) => {}
             _ => return,
         }
         let Some((script, killed)) = scripts.outstayed(runner.sequence.as_ref()) else {
-            runner.patience = Some(now + scripts.nice_stop_timeout);
+            runner.grace_period = Some(now + scripts.nice_stop_timeout);
             return;
         };
         let notice = runner.goal() == Some(&Goal::Notice);
@@ -527,25 +534,25 @@ pub trait ModuleKind {
         }
         if busy {
             // An administrator's order takes precedence.
-            if !matches!(runner.pending, Some(DeferredRequest::Order(..))) {
+            if !matches!(runner.pending, Some(DeferredRequest::Command(..))) {
                 runner.pending = Some(DeferredRequest::Call(call));
             }
             return;
         }
-        let order = match call.verb {
-            ModuleAction::Start if self.shown().0 == State::Stop => ModuleOrder::Start,
+        let command = match call.verb {
+            ModuleAction::Start if self.shown().0 == State::Stop => ModuleCommand::Start,
             ModuleAction::Wait => return self.wait(now, call, out),
-            ModuleAction::Stop => ModuleOrder::Stop,
-            ModuleAction::StopStart => ModuleOrder::StopStart,
-            ModuleAction::Restart => ModuleOrder::Restart,
-            ModuleAction::Swap => ModuleOrder::Swap,
+            ModuleAction::Stop => ModuleCommand::Stop,
+            ModuleAction::StopStart => ModuleCommand::StopStart,
+            ModuleAction::Restart => ModuleCommand::Restart,
+            ModuleAction::Swap => ModuleCommand::Swap,
             _ => return,
         };
-        match self.refusal_text(order) {
-            Some(text) => self.notify(EventKind::Message(text), out),
+        match self.refusal_of(command) {
+            Some(text) => self.notify(EventKind::Message(text.to_string()), out),
             None => {
                 self.runner().services = call.services;
-                self.obey(now, order, call.by, out);
+                self.obey(now, command, call.by, out);
             }
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     config::module::{ModuleConfig, StartFailure},
-    effect::{Effect, ModuleOrder, ScriptAction, ScriptCall, ScriptEnd, ScriptName},
+    effect::{Effect, ModuleCommand, ScriptAction, ScriptCall, ScriptEnd, ScriptName},
     event::EventKind,
     ids::{ModuleId, OpId},
     image::StaticText,
@@ -56,10 +56,11 @@ impl ScriptSettings {
 
     /// Makes the order for a script with the arguments of a sequence, and the event that reports
     /// it. `services`: only these are meant. `None`: scripts do not run.
-    pub fn order(
+    pub fn command(
         &self,
         sequence: &RunningProcedure,
-        (name, force): (ScriptName, bool),
+        name: ScriptName,
+        force: bool,
         services: &Option<String>,
         op: impl FnOnce() -> OpId,
     ) -> Option<(OpId, EventKind, Effect)> {
@@ -99,8 +100,8 @@ pub const fn is_stop(name: ScriptName) -> bool {
 }
 
 /// Whether an order stops everything: no start script may keep it waiting for ever.
-pub const fn is_stopped_by(order: ModuleOrder) -> bool {
-    matches!(order, ModuleOrder::Stop | ModuleOrder::Shutdown | ModuleOrder::StopStart)
+pub const fn is_stopped_by(command: ModuleCommand) -> bool {
+    matches!(command, ModuleCommand::Stop | ModuleCommand::Shutdown | ModuleCommand::StopStart)
 }
 
 /// The start script under way, if any: a stop waits for its end only for a limited time.

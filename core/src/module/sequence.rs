@@ -80,7 +80,7 @@ pub enum Goal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Awaited {
     /// An order that was given for it alone.
-    Order(OpId),
+    Command(OpId),
     /// The change of the record, behind which others may stand in the queue.
     Record,
     /// The quorum has the generation on record.

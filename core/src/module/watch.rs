@@ -4,22 +4,21 @@
 //! told what has changed. What they ask for goes back to the module ([`ChecksRequest`]). The loop
 //! between the two is bounded.
 
+use super::{ModuleSetup, ModuleStart};
 use crate::{
     checks::{
-        self, Checks, ChecksOrder, ModuleCall, RefusedRepairs, checker::RunningClasses,
+        self, Checks, ChecksCommand, ModuleCall, RefusedRepairs, checker::RunningClasses,
         settings::ChecksSettings,
     },
-    config::module::ModuleConfig,
-    effect::{Answer, Effect, ModuleOrder, Outcome},
-    ids::{CheckerId, ModuleId, OpId, RequestId},
+    effect::{Answer, Effect, ModuleCommand, Outcome},
+    ids::{CheckerId, OpId, RequestId},
     machine::{Machine, Out},
+    module::NumberedModule,
     resource::{ResourceName, ResourceState},
     rules::RuleAction,
-    status::{ModuleStatus, WaitReason},
+    status::{ModuleStatus, Refusal, RefusalCode, WaitReason},
     time::Instant,
 };
-
-use super::ModuleStart;
 
 /// Rounds of facts and calls that one step may cause before it is a bug of ours.
 const ROUNDS_MAX: u32 = 100;
@@ -73,9 +72,9 @@ pub enum ModuleChecksInput {
     /// A checker reports.
     Checked(CheckerId, crate::probe::Finding),
     /// An administrator or a script asks for something about checks.
-    Asked(RequestId, ChecksOrder),
+    Asked(RequestId, ChecksCommand),
     /// A detector outside of Havre orders something; the text is its name.
-    Detected(RequestId, ModuleOrder, String),
+    Detected(RequestId, ModuleCommand, String),
     /// Another module on this node: its name, whether it serves, and how often it was started.
     Neighbour(String, bool, u64),
 }
@@ -92,14 +91,14 @@ pub struct ModuleChecks {
 impl ModuleChecks {
     /// Makes the checks of a module; `links` are the labels of its heartbeat networks.
     pub fn new(
-        (id, name, config): (ModuleId, &str, &ModuleConfig),
+        NumberedModule { id, setup }: NumberedModule<'_>,
         links: &[String],
         beginning: &ModuleStart,
         now: Instant,
     ) -> Self {
         let ModuleStart { saved, last_number, .. } = beginning;
         let record = saved.checks.clone();
-        let checks = Checks::new(id, ChecksSettings::new(name, config), record, now);
+        let checks = Checks::new(id, ChecksSettings::new(&setup.name, &setup.config), record, now);
         let checks = checks.numbered_after(*last_number);
         let links = links.iter().take(LINKS_MAX);
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
@@ -124,13 +123,13 @@ impl ModuleChecks {
     pub fn configure(
         &mut self,
         now: Instant,
-        (name, config): (&str, &ModuleConfig),
+        setup: &ModuleSetup,
         links: &[String],
         kind: &mut impl CheckedModule,
         out: &mut Out<Effect>,
     ) {
         let mut actions = Out::new();
-        self.checks.configure(now, ChecksSettings::new(name, config), &mut actions);
+        self.checks.configure(now, ChecksSettings::new(&setup.name, &setup.config), &mut actions);
         self.carry_out(now, actions, kind, out);
         let links = links.iter().take(LINKS_MAX);
         self.links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
@@ -176,16 +175,22 @@ impl ModuleChecks {
     ) {
         let input = match input {
             ModuleChecksInput::Checked(id, finding) => checks::ChecksInput::Checked(id, finding),
-            ModuleChecksInput::Asked(request, order) => checks::ChecksInput::Asked(request, order),
+            ModuleChecksInput::Asked(request, command) => {
+                checks::ChecksInput::Asked(request, command)
+            }
             ModuleChecksInput::Neighbour(name, ready, starts) => {
                 checks::ChecksInput::Neighbour(name, ready, starts)
             }
-            ModuleChecksInput::Detected(request, order, detector) => {
-                let accepted = detected(order).and_then(|action| {
+            ModuleChecksInput::Detected(request, command, detector) => {
+                let accepted = detected(command).and_then(|action| {
                     let refused = kind.facts().refused.has(action);
                     let text =
                         format!("{action} is not possible: no synchronised secondary is there");
-                    if refused { Err(text) } else { Ok(action) }
+                    if refused {
+                        Err(Refusal::new(RefusalCode::SecondaryNotInSync, text))
+                    } else {
+                        Ok(action)
+                    }
                 });
                 let answer = accepted.clone().map_or_else(Answer::Refused, |_| Answer::Accepted);
                 out.push(Effect::Answer { request, answer });
@@ -201,7 +206,8 @@ impl ModuleChecks {
     pub fn completed(
         &mut self,
         now: Instant,
-        (op, outcome): (OpId, Outcome),
+        op: OpId,
+        outcome: Outcome,
         kind: &mut impl CheckedModule,
         out: &mut Out<Effect>,
     ) {
@@ -261,33 +267,33 @@ impl ModuleChecks {
             }
             rounds += 1;
             assert!(rounds <= ROUNDS_MAX, "a module and its checks settle after few rounds");
-            for input in self.news(told, facts) {
+            for input in self.event(told, facts) {
                 self.tell(now, input, kind, out);
             }
         }
     }
 
-    fn news(&mut self, before: ModuleFacts, after: ModuleFacts) -> Vec<checks::ChecksInput> {
-        let mut news = Vec::new();
+    fn event(&mut self, before: ModuleFacts, after: ModuleFacts) -> Vec<checks::ChecksInput> {
+        let mut event = Vec::new();
         let state = |up: bool| if up { ResourceState::Up } else { ResourceState::Down };
         if before.refused != after.refused {
-            news.push(checks::ChecksInput::Refused(after.refused));
+            event.push(checks::ChecksInput::Refused(after.refused));
         }
         if before.disk_stalls != after.disk_stalls {
-            news.push(checks::ChecksInput::DiskStalls(after.disk_stalls));
+            event.push(checks::ChecksInput::DiskStalls(after.disk_stalls));
         }
         if before.peer_heard != after.peer_heard {
-            news.push(checks::ChecksInput::PeerHeard(after.peer_heard));
+            event.push(checks::ChecksInput::PeerHeard(after.peer_heard));
         }
         for (bit, name) in self.links.iter().enumerate() {
             let up = |facts: ModuleFacts| facts.links_up >> bit & 1 == 1;
             if up(before) != up(after) {
-                news.push(checks::ChecksInput::Component(name.clone(), state(up(after))));
+                event.push(checks::ChecksInput::Component(name.clone(), state(up(after))));
             }
         }
         if let Some(up) = after.up_to_date.filter(|_| before.up_to_date != after.up_to_date) {
             let name = ResourceName::new("rfs", "uptodate");
-            news.push(checks::ChecksInput::Component(name, state(up)));
+            event.push(checks::ChecksInput::Component(name, state(up)));
         }
         let started = |classes: RunningClasses| classes.prim || classes.both;
         if started(after.classes) && !started(before.classes) {
@@ -295,12 +301,12 @@ impl ModuleChecks {
         }
         if (before.classes, before.running) != (after.classes, after.running) {
             let (classes, running) = (after.classes, after.running);
-            news.push(checks::ChecksInput::Posture { classes, running });
+            event.push(checks::ChecksInput::Posture { classes, running });
         }
         if let Some(script) = after.start_failed.filter(|_| before.start_failed.is_none()) {
-            news.push(checks::ChecksInput::StartFailed(script));
+            event.push(checks::ChecksInput::StartFailed(script));
         }
-        news
+        event
     }
 
     fn tell(
@@ -340,12 +346,15 @@ impl ModuleChecks {
 }
 
 /// The orders that a detector outside of Havre may give.
-fn detected(order: ModuleOrder) -> Result<RuleAction, String> {
-    match order {
-        ModuleOrder::Restart => Ok(RuleAction::Restart),
-        ModuleOrder::StopStart => Ok(RuleAction::StopStart),
-        ModuleOrder::Stop => Ok(RuleAction::Stop),
-        ModuleOrder::Swap => Ok(RuleAction::Swap),
-        _ => Err("-i goes with restart, stopstart, stop and swap".to_owned()),
+fn detected(command: ModuleCommand) -> Result<RuleAction, Refusal> {
+    match command {
+        ModuleCommand::Restart => Ok(RuleAction::Restart),
+        ModuleCommand::StopStart => Ok(RuleAction::StopStart),
+        ModuleCommand::Stop => Ok(RuleAction::Stop),
+        ModuleCommand::Swap => Ok(RuleAction::Swap),
+        _ => Err(Refusal::new(
+            RefusalCode::InvalidRequest,
+            "-i goes with restart, stopstart, stop and swap",
+        )),
     }
 }

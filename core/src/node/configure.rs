@@ -12,7 +12,8 @@ use crate::{
     effect::{Answer, Command, Effect, SavedModule},
     ids::{LinkId, ModuleId, NodeId},
     machine::{Machine, Out},
-    module::{self, Module, ModuleSetup, ModuleStart, Promises},
+    module::{self, LocalNode, Module, ModuleSetup, ModuleStart, NumberedModule, Promises},
+    status::RefusalCode,
     time::Instant,
 };
 
@@ -25,7 +26,10 @@ pub(super) const PULSE_GRACE: Duration = Duration::from_secs(30);
 const NUMBER_SHIFT: u32 = 14;
 
 pub(super) fn unknown_module(id: ModuleId) -> Answer {
-    Answer::Refused(format!("no module has number {}: see `havre module list`", id.0))
+    Answer::refused(
+        RefusalCode::UnknownModule,
+        format!("no module has number {}: see `havre module list`", id.0),
+    )
 }
 
 impl Node {
@@ -48,10 +52,13 @@ impl Node {
             }
             Command::Install { module, name, signature, config, saved } => {
                 let setup = ModuleSetup { name, signature, config: *config };
-                self.install(now, (module, setup), *saved, out)
+                self.install(now, module, setup, *saved, out)
             }
             Command::Remove { module } => self.remove(now, module),
-            other => Answer::Refused(format!("not a change of modules: {other:?}")),
+            other => Answer::refused(
+                RefusalCode::UnknownCommand,
+                format!("not a change of modules: {other:?}"),
+            ),
         }
     }
 
@@ -63,7 +70,9 @@ impl Node {
         setup: ModuleSetup,
         out: &mut Out<Effect>,
     ) -> Answer {
-        let refused = |text: &str| Answer::Refused(format!("module {}: {text}", setup.name));
+        let refused = |text: &str| {
+            Answer::refused(RefusalCode::Conflict, format!("module {}: {text}", setup.name))
+        };
         let (Some(module), Some(old)) = (self.modules.get_mut(&id), self.config.modules.get(&id))
         else {
             return refused("it is not run by this node");
@@ -74,7 +83,12 @@ impl Node {
         if let Some(why) = module.busy() {
             return refused(&format!("{why}; try again when it does not, or stop it first"));
         }
-        module.configure(now, (id, &setup), (&self.config.cluster, self.config.node), out);
+        module.configure(
+            now,
+            NumberedModule { id, setup: &setup },
+            LocalNode { cluster: &self.config.cluster, node: self.config.node },
+            out,
+        );
         self.config.modules.insert(id, setup);
         self.adjust_pulses(now);
         Answer::Accepted
@@ -83,7 +97,8 @@ impl Node {
     fn install(
         &mut self,
         now: Instant,
-        (id, setup): (ModuleId, ModuleSetup),
+        id: ModuleId,
+        setup: ModuleSetup,
         saved: SavedModule,
         out: &mut Out<Effect>,
     ) -> Answer {
@@ -91,7 +106,10 @@ impl Node {
             (*other == id || known.name == setup.name).then(|| known.name.clone())
         };
         if let Some(name) = self.config.modules.iter().find_map(same) {
-            return Answer::Refused(format!("this node runs module {name} already"));
+            return Answer::refused(
+                RefusalCode::Conflict,
+                format!("this node runs module {name} already"),
+            );
         }
         let beginning = ModuleStart {
             incarnation: self.incarnation,
@@ -113,7 +131,10 @@ impl Node {
         let Some(module) = self.modules.get(&id) else { return unknown_module(id) };
         if !module.is_at_rest() {
             let name = self.config.modules.get(&id).map_or("", |setup| setup.name.as_str());
-            return Answer::Refused(format!("module {name} is not stopped yet: stop it first"));
+            return Answer::refused(
+                RefusalCode::NeedsStop,
+                format!("module {name} is not stopped yet: stop it first"),
+            );
         }
         self.promises.insert(id, module.promises());
         self.modules.remove(&id);
@@ -128,8 +149,14 @@ impl Node {
     pub(super) fn make(&mut self, now: Instant, id: ModuleId, beginning: &ModuleStart) -> Module {
         let rng = self.rng.split(u64::from(id.0));
         let setup = self.config.modules.get(&id).expect("only configured modules are made");
-        let here = (&self.config.cluster, self.config.node);
-        Module::new((id, setup), here, beginning, rng, now)
+
+        Module::new(
+            NumberedModule { id, setup },
+            LocalNode { cluster: &self.config.cluster, node: self.config.node },
+            beginning,
+            rng,
+            now,
+        )
     }
 
     /// Begins a heartbeat session with every node that shares a farm.

@@ -9,12 +9,12 @@ use super::NodeConfig;
 use crate::{
     config::module::ServiceMode,
     ids::{Incarnation, LinkId},
-    membership::link::{HeartbeatSession, HeartbeatVerdict},
+    membership::link::{HeartbeatOutcome, HeartbeatSession},
     time::Instant,
 };
 
 /// Shortest pause between two heartbeats that are sent before their time.
-const NEWS_PAUSE: Duration = Duration::from_millis(2);
+const EVENT_PAUSE: Duration = Duration::from_millis(2);
 
 /// The heartbeats to one peer. `B`: what they say of one module.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
@@ -23,7 +23,7 @@ pub(super) struct PeerHeartbeats<B> {
     next: BTreeMap<LinkId, Instant>,
     told: Vec<B>,
     /// What the last heartbeat said has changed since.
-    news: bool,
+    event: bool,
     /// The peer waits for an acknowledgement.
     owed: bool,
     told_at: Instant,
@@ -47,7 +47,7 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
             session: HeartbeatSession::new(incarnation),
             next: pulses.keys().map(|link| (*link, now)).collect(),
             told: Vec::new(),
-            news: false,
+            event: false,
             owed: false,
             told_at: now,
         }
@@ -69,7 +69,7 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
         run: Incarnation,
         number: u64,
         heard: Option<(Incarnation, u64)>,
-    ) -> HeartbeatVerdict {
+    ) -> HeartbeatOutcome {
         let before = self.session.peer();
         let heard = self.session.receive(link, run, number, heard);
         self.owed |= self.session.peer() != before;
@@ -92,9 +92,9 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
     where
         B: 'b,
     {
-        self.news = !self.told.iter().eq(beats.clone());
-        let news = (self.news || self.owed) && now >= self.told_at + NEWS_PAUSE;
-        let due = |(link, at): (&LinkId, &Instant)| (news || now >= *at).then_some(*link);
+        self.event = !self.told.iter().eq(beats.clone());
+        let event = (self.event || self.owed) && now >= self.told_at + EVENT_PAUSE;
+        let due = |(link, at): (&LinkId, &Instant)| (event || now >= *at).then_some(*link);
         let links: Vec<LinkId> = self.next.iter().filter_map(due).collect();
         if links.is_empty() {
             return None;
@@ -106,7 +106,7 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
         }
         self.told_at = now;
         self.owed = false;
-        if std::mem::take(&mut self.news) {
+        if std::mem::take(&mut self.event) {
             self.told = beats.cloned().collect();
         }
         let heard = self.session.heard();
@@ -126,8 +126,8 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
     /// When the next heartbeat is due, as far as was known at the last call of [`due`](Self::due).
     pub(super) fn deadline(&self) -> Option<Instant> {
         let pulse = self.next.values().copied().min();
-        let soon = self.news || self.owed;
-        crate::machine::earliest(pulse, soon.then_some(self.told_at + NEWS_PAUSE))
+        let soon = self.event || self.owed;
+        crate::machine::earliest(pulse, soon.then_some(self.told_at + EVENT_PAUSE))
     }
 }
 

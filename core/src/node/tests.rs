@@ -35,13 +35,13 @@ fn now(ms: u64) -> Instant {
 
 /// Tells the node what another one says of its own module with the same number.
 fn hear(node: &mut Node, from: NodeId, at: Instant) -> Vec<Effect> {
-    let summary = MirrorSummary { serving: true, ..node.modules[&M].beat().expect("a mirror") };
+    let summary = MirrorSummary { serving: true, ..node.modules[&M].summary().expect("a mirror") };
     let mut out = Out::new();
     for number in 1..3 {
         let heard = Some((RUN, number));
         let modules = vec![summary.clone()];
-        let beat = Heartbeat { incarnation: Incarnation(9), number, heard, modules };
-        let message = Message::Heartbeat(beat);
+        let heartbeat = Heartbeat { incarnation: Incarnation(9), number, heard, modules };
+        let message = Message::Heartbeat(heartbeat);
         node.handle(at, NodeInput::Received { from, link: LinkId(0), message }, &mut out);
     }
     out.drain().collect()
@@ -50,11 +50,11 @@ fn hear(node: &mut Node, from: NodeId, at: Instant) -> Vec<Effect> {
 #[test]
 fn only_the_peer_of_a_mirror_is_believed_about_it() {
     let mut node = node();
-    let orders = hear(&mut node, NodeId(2), now(10));
+    let commands = hear(&mut node, NodeId(2), now(10));
     let peer = |node: &Node| node.status(now(20)).modules[0].peers[0].clone();
     assert!(!peer(&node).alive, "a node of another pair is taken for the peer");
     let warned = |effect: &Effect| format!("{effect:?}").contains("the same number");
-    assert_eq!(orders.iter().filter(|effect| warned(effect)).count(), 1);
+    assert_eq!(commands.iter().filter(|effect| warned(effect)).count(), 1);
 
     let claim = Claim {
         nonce: 1,

@@ -7,7 +7,7 @@ use crate::{
     generation::Generation,
     machine::Out,
     time::Instant,
-    wire::message::{Claim, ClaimVerdict},
+    wire::message::{Claim, ClaimDecision},
 };
 
 /// A generation to be agreed with the peer or recorded by the witness.
@@ -66,13 +66,13 @@ impl Quorum {
         &mut self,
         now: Instant,
         nonce: u64,
-        verdict: ClaimVerdict,
+        verdict: ClaimDecision,
         out: &mut Out<QuorumAction>,
     ) {
         let Some(consent) = self.consent.as_ref().filter(|c| c.nonce == nonce) else { return };
         let (generation, sent) = (consent.generation, consent.first_sent);
         match verdict {
-            ClaimVerdict::Granted if now.since(sent) < self.config.lease => {
+            ClaimDecision::Granted if now.since(sent) < self.config.lease => {
                 self.consent = None;
                 self.consented = Some(generation);
                 match self.stage {
@@ -85,12 +85,12 @@ impl Quorum {
                 }
             }
             // The consent is too old to count: the next repetition asks anew.
-            ClaimVerdict::Granted => {}
+            ClaimDecision::Granted => {}
             refused => {
                 if let QuorumStage::Acquiring(_) = self.stage {
                     let refusal = match refused {
-                        ClaimVerdict::RefusedLineage => QuorumRefusal::PeerLineage,
-                        ClaimVerdict::RefusedConfiguration => QuorumRefusal::PeerConfiguration,
+                        ClaimDecision::RefusedLineage => QuorumRefusal::PeerLineage,
+                        ClaimDecision::RefusedConfiguration => QuorumRefusal::PeerConfiguration,
                         _ => QuorumRefusal::PeerServing,
                     };
                     self.refuse(now, refusal, out);
@@ -99,7 +99,7 @@ impl Quorum {
         }
     }
 
-    pub(super) fn commit_solo(
+    pub(super) fn commit_standalone(
         &mut self,
         now: Instant,
         generation: Generation,

@@ -20,7 +20,7 @@ pub const NO_MODULE: ModuleId = ModuleId(u16::MAX);
 /// Time without any answer after which the witness is asked.
 const PERIOD: Duration = Duration::from_secs(10);
 /// Time in which an answer is expected.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_LIMIT: Duration = Duration::from_secs(1);
 /// Questions without an answer after which the witness counts as silent.
 const TRIES: u32 = 3;
 
@@ -86,7 +86,7 @@ impl Machine for WitnessMonitor {
             out.push(WitnessMonitorAction::Changed { answers: false });
         }
         self.unanswered = (self.unanswered + 1).min(TRIES + 1);
-        self.next = now + if self.unanswered > TRIES { PERIOD } else { PATIENCE };
+        self.next = now + if self.unanswered > TRIES { PERIOD } else { WAIT_LIMIT };
         self.nonce += 1;
         out.push(WitnessMonitorAction::Ask(WitnessRequest {
             nonce: self.nonce,

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     generation::Origin,
     ids::NodeId,
-    wire::message::{ClaimVerdict, WitnessVerdict},
+    wire::message::{ClaimDecision, WitnessAnswer},
 };
 
 const LEASE: Duration = Duration::from_millis(750);
@@ -43,7 +43,7 @@ fn a_consent_to_an_earlier_run_is_none_to_this_one() {
     let (_, earlier) = asking(0x5eed_0001);
     let (mut quorum, present) = asking(0xfeed_0002);
     let mut out = Out::new();
-    let granted = |nonce| QuorumInput::ClaimAnswered { nonce, verdict: ClaimVerdict::Granted };
+    let granted = |nonce| QuorumInput::ClaimAnswered { nonce, verdict: ClaimDecision::Granted };
     quorum.handle(at(20), granted(earlier), &mut out);
     assert!(!quorum.held());
     quorum.handle(at(20), granted(present), &mut out);
@@ -65,8 +65,7 @@ fn a_grant_to_an_earlier_run_is_none_to_this_one() {
     };
     let (_, earlier) = ask(0x5eed_0001);
     let (mut quorum, present) = ask(0xfeed_0002);
-    let verdict =
-        WitnessVerdict::Granted { epoch: Epoch(1), generation: None, in_sync: Vec::new() };
+    let verdict = WitnessAnswer::Granted { epoch: Epoch(1), generation: None, in_sync: Vec::new() };
     let mut out = Out::new();
     for (nonce, held) in [(earlier, false), (present, true)] {
         let reply = WitnessReply { nonce, verdict: verdict.clone() };

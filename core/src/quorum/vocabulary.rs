@@ -7,7 +7,7 @@ use crate::{
     generation::Generation,
     ids::{Epoch, NodeId},
     time::Instant,
-    wire::message::{Claim, ClaimVerdict, WitnessReply, WitnessRequest},
+    wire::message::{Claim, ClaimDecision, WitnessReply, WitnessRequest},
 };
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
@@ -32,7 +32,7 @@ pub enum QuorumInput {
         forced: bool,
     },
     /// The primary wants to begin this generation, held by itself alone.
-    CommitSolo(Generation),
+    CommitStandalone(Generation),
     /// The peer holds every acknowledged write of this generation too.
     RecordBoth(Generation),
     /// This node was primary until now, so it has promised nothing.
@@ -50,7 +50,7 @@ pub enum QuorumInput {
     ClaimAnswered {
         /// Number of the claim.
         nonce: u64,
-        verdict: ClaimVerdict,
+        verdict: ClaimDecision,
     },
     WitnessAnswered(WitnessReply),
     /// Whether any host of policy `ping` answered.

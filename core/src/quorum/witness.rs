@@ -21,7 +21,7 @@ use crate::{
     machine::{Machine, Out},
     mutant::{self, Mutant},
     time::Instant,
-    wire::message::{WitnessReply, WitnessRequest, WitnessVerb, WitnessVerdict},
+    wire::message::{WitnessAnswer, WitnessReply, WitnessRequest, WitnessVerb},
 };
 
 /// Longest lease that is granted, whatever is asked, in milliseconds.
@@ -88,7 +88,7 @@ struct PendingAnswer {
     record: WitnessRecord,
     from: NodeId,
     nonce: u64,
-    verdict: WitnessVerdict,
+    verdict: WitnessAnswer,
     lease: Option<Duration>,
 }
 
@@ -173,7 +173,7 @@ impl<K: Ord + Clone> Witness<K> {
             // Nothing was promised; the node asks again.
             return;
         }
-        if matches!(pending.verdict, WitnessVerdict::Granted { .. }) {
+        if matches!(pending.verdict, WitnessAnswer::Granted { .. }) {
             let again = entry.record.holder == pending.record.holder;
             entry.unheard = if again { entry.unheard + 1 } else { 1 };
             entry.rival = entry.rival.filter(|_| again);
@@ -192,9 +192,9 @@ impl<K: Ord + Clone> Witness<K> {
 }
 
 enum Judgement {
-    Answer(WitnessVerdict),
-    Extend { verdict: WitnessVerdict, lease: Duration },
-    Record { record: WitnessRecord, verdict: WitnessVerdict, lease: Option<Duration> },
+    Answer(WitnessAnswer),
+    Extend { verdict: WitnessAnswer, lease: Duration },
+    Record { record: WitnessRecord, verdict: WitnessAnswer, lease: Option<Duration> },
     Silence,
 }
 
@@ -290,7 +290,7 @@ impl WitnessEntry {
                     forced: false,
                     ..record.clone()
                 };
-                let verdict = WitnessVerdict::Committed { epoch: *epoch };
+                let verdict = WitnessAnswer::Committed { epoch: *epoch };
                 Judgement::Record { record, verdict, lease: None }
             }
             WitnessVerb::Release { epoch } => {
@@ -298,7 +298,7 @@ impl WitnessEntry {
                     return self.wrong_epoch();
                 }
                 let record = WitnessRecord { holder: None, ..self.record.clone() };
-                let verdict = WitnessVerdict::RefusedEpoch { epoch: *epoch };
+                let verdict = WitnessAnswer::RefusedEpoch { epoch: *epoch };
                 Judgement::Record { record, verdict, lease: Some(Duration::ZERO) }
             }
         }
@@ -320,22 +320,22 @@ impl WitnessEntry {
         {
             let remaining_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
             return Judgement::Answer(if self.until.is_some() {
-                WitnessVerdict::RefusedHeld { holder, remaining_ms }
+                WitnessAnswer::RefusedHeld { holder, remaining_ms }
             } else {
-                WitnessVerdict::RefusedStarting { remaining_ms }
+                WitnessAnswer::RefusedStarting { remaining_ms }
             });
         }
         if self.must_yield(now, from) {
             let remaining_ms = record.lease_ms_max.max(1);
-            return Judgement::Answer(WitnessVerdict::RefusedStarting { remaining_ms });
+            return Judgement::Answer(WitnessAnswer::RefusedStarting { remaining_ms });
         }
         if record.generation.is_some() && !record.in_sync.contains(&from) && !forced {
-            return Judgement::Answer(WitnessVerdict::RefusedNotInSync {
+            return Judgement::Answer(WitnessAnswer::RefusedNotInSync {
                 in_sync: record.in_sync.clone(),
             });
         }
         if record.generation.is_none() && !forced {
-            return Judgement::Answer(WitnessVerdict::RefusedNotInSync { in_sync: Vec::new() });
+            return Judgement::Answer(WitnessAnswer::RefusedNotInSync { in_sync: Vec::new() });
         }
         let lease_ms = lease_ms.min(LEASE_MS_MAX);
         let epoch = record.epoch.next();
@@ -346,7 +346,7 @@ impl WitnessEntry {
             forced,
             ..record.clone()
         };
-        let verdict = WitnessVerdict::Granted {
+        let verdict = WitnessAnswer::Granted {
             epoch,
             generation: record.generation,
             in_sync: record.in_sync.clone(),
@@ -364,7 +364,7 @@ impl WitnessEntry {
         }
         // Holder and epoch are durable already; a longer lease than any before would not be.
         let lease = Duration::from_millis(lease_ms.min(self.record.lease_ms_max).into());
-        let verdict = WitnessVerdict::Granted {
+        let verdict = WitnessAnswer::Granted {
             epoch,
             generation: self.record.generation,
             in_sync: self.record.in_sync.clone(),
@@ -382,7 +382,7 @@ impl WitnessEntry {
         let first = self.before == Some(record.epoch);
         let epoch = if first { record.epoch.next() } else { record.epoch };
         let (generation, in_sync) = (record.generation, record.in_sync.clone());
-        let verdict = WitnessVerdict::Granted { epoch, generation, in_sync };
+        let verdict = WitnessAnswer::Granted { epoch, generation, in_sync };
         let lease = Duration::from_millis(lease_ms.min(record.lease_ms_max).into());
         if !first {
             return Judgement::Extend { verdict, lease };
@@ -400,7 +400,7 @@ impl WitnessEntry {
     }
 
     fn wrong_epoch(&self) -> Judgement {
-        Judgement::Answer(WitnessVerdict::RefusedEpoch { epoch: self.record.epoch })
+        Judgement::Answer(WitnessAnswer::RefusedEpoch { epoch: self.record.epoch })
     }
 }
 

@@ -21,9 +21,9 @@ use crate::ids::Seq;
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
-pub struct MarkId(pub u64);
+pub struct DirtyRegionId(pub u64);
 
-impl MarkId {
+impl DirtyRegionId {
     /// Stands for the whole copy: set when single marks can no longer be counted.
     pub const EVERYTHING: Self = Self(u64::MAX);
 }
@@ -33,37 +33,37 @@ impl MarkId {
 pub struct BatchId(pub u64);
 
 /// Marks that one change may carry.
-pub const MARKS_PER_CHANGE_MAX: usize = 7;
+pub const DIRTY_REGIONS_PER_CHANGE_MAX: usize = 7;
 
 /// Marks remembered one by one; beyond it the whole copy is marked.
-pub const MARKS_MAX: usize = 1 << 20;
+pub const DIRTY_REGIONS_MAX: usize = 1 << 20;
 
 /// The marks of one change, without allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct MarkSet {
-    ids: [MarkId; MARKS_PER_CHANGE_MAX],
+pub struct DirtyRegionSet {
+    ids: [DirtyRegionId; DIRTY_REGIONS_PER_CHANGE_MAX],
     count: u8,
 }
 
-impl MarkSet {
+impl DirtyRegionSet {
     /// A change under one mark.
-    pub fn one(mark: MarkId) -> Self {
-        Self::of(&[mark])
+    pub fn one(dirty_region: DirtyRegionId) -> Self {
+        Self::of(&[dirty_region])
     }
 
-    /// A change under several marks, at most [`MARKS_PER_CHANGE_MAX`]. A change that covers more
+    /// A change under several marks, at most [`DIRTY_REGIONS_PER_CHANGE_MAX`]. A change that covers more
     /// must be given a coarser mark by the data path.
-    pub fn of(marks: &[MarkId]) -> Self {
-        assert!(marks.len() <= MARKS_PER_CHANGE_MAX, "a change carries few marks");
+    pub fn of(dirty_regions: &[DirtyRegionId]) -> Self {
+        assert!(dirty_regions.len() <= DIRTY_REGIONS_PER_CHANGE_MAX, "a change carries few marks");
         let mut set = Self::default();
-        for mark in marks {
-            set.ids[usize::from(set.count)] = *mark;
+        for dirty_region in dirty_regions {
+            set.ids[usize::from(set.count)] = *dirty_region;
             set.count += 1;
         }
         set
     }
 
-    pub fn as_slice(&self) -> &[MarkId] {
+    pub fn as_slice(&self) -> &[DirtyRegionId] {
         &self.ids[..usize::from(self.count)]
     }
 }
@@ -81,70 +81,78 @@ struct Mark {
 
 #[derive(Debug, Clone, Default)]
 pub struct Intent {
-    marks: BTreeMap<MarkId, Mark>,
-    next: Vec<MarkId>,
-    writing: Option<(BatchId, Vec<MarkId>)>,
+    dirty_regions: BTreeMap<DirtyRegionId, Mark>,
+    next: Vec<DirtyRegionId>,
+    writing: Option<(BatchId, Vec<DirtyRegionId>)>,
     last_batch: BatchId,
 }
 
 impl Intent {
     /// Makes the table from what the mark log held. A log that cannot be read counts as
-    /// [`MarkId::EVERYTHING`]. The caller first syncs the log that it has read: after a crash of
+    /// [`DirtyRegionId::EVERYTHING`]. The caller first syncs the log that it has read: after a crash of
     /// the process a mark may be in the page cache only, and the peer forgets its own mark when
     /// this table says that it is durable here.
-    pub fn recovered(marks: impl IntoIterator<Item = MarkId>) -> Self {
+    pub fn recovered(dirty_regions: impl IntoIterator<Item = DirtyRegionId>) -> Self {
         let known = Mark { pending: None, changes: 0, settled: None };
-        Self { marks: marks.into_iter().map(|mark| (mark, known)).collect(), ..Self::default() }
+        Self {
+            dirty_regions: dirty_regions
+                .into_iter()
+                .map(|dirty_region| (dirty_region, known))
+                .collect(),
+            ..Self::default()
+        }
     }
 
     pub fn count(&self) -> usize {
-        self.marks.len()
+        self.dirty_regions.len()
     }
 
     /// Whether `mark` is in the table, durable or not.
-    pub fn has(&self, mark: MarkId) -> bool {
-        self.marks.contains_key(&mark)
+    pub fn has(&self, dirty_region: DirtyRegionId) -> bool {
+        self.dirty_regions.contains_key(&dirty_region)
     }
 
     /// Whether the whole copy is marked.
     pub fn everything(&self) -> bool {
-        self.marks.contains_key(&MarkId::EVERYTHING)
+        self.dirty_regions.contains_key(&DirtyRegionId::EVERYTHING)
     }
 
     /// Every mark, in order.
-    pub fn marks(&self) -> impl Iterator<Item = MarkId> + '_ {
-        self.marks.keys().copied()
+    pub fn dirty_regions(&self) -> impl Iterator<Item = DirtyRegionId> + '_ {
+        self.dirty_regions.keys().copied()
     }
 
     /// Announces a change under `mark`. Returns the batch that the change must wait for, or
     /// `None` if the mark is durable. `settled`: see [`Intent::applied`].
-    pub fn touch(&mut self, mark: MarkId, settled: Option<Seq>) -> Option<BatchId> {
-        if let Some(known) = self.marks.get_mut(&mark) {
+    pub fn touch(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) -> Option<BatchId> {
+        if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.changes += 1;
             return known.pending;
         }
-        let batch = self.insert(mark, settled);
-        self.marks.get_mut(&mark).expect("it has just been inserted").changes = 1;
+        let batch = self.insert(dirty_region, settled);
+        self.dirty_regions.get_mut(&dirty_region).expect("it has just been inserted").changes = 1;
         batch
     }
 
     /// Marks without announcing a change, because the peer's copy is marked there.
     /// Returns the batch to wait for, or `None` if the mark is durable already.
-    pub fn add(&mut self, mark: MarkId) -> Option<BatchId> {
-        if let Some(known) = self.marks.get_mut(&mark) {
+    pub fn add(&mut self, dirty_region: DirtyRegionId) -> Option<BatchId> {
+        if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.settled = None;
             return known.pending;
         }
-        self.insert(mark, None)
+        self.insert(dirty_region, None)
     }
 
-    fn insert(&mut self, mark: MarkId, settled: Option<Seq>) -> Option<BatchId> {
-        if self.marks.len() >= MARKS_MAX && mark != MarkId::EVERYTHING {
-            self.add(MarkId::EVERYTHING);
+    fn insert(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) -> Option<BatchId> {
+        if self.dirty_regions.len() >= DIRTY_REGIONS_MAX
+            && dirty_region != DirtyRegionId::EVERYTHING
+        {
+            self.add(DirtyRegionId::EVERYTHING);
         }
         let batch = self.following();
-        self.marks.insert(mark, Mark { pending: Some(batch), changes: 0, settled });
-        self.next.push(mark);
+        self.dirty_regions.insert(dirty_region, Mark { pending: Some(batch), changes: 0, settled });
+        self.next.push(dirty_region);
         Some(batch)
     }
 
@@ -154,8 +162,8 @@ impl Intent {
 
     /// Ends a change under `mark`. `settled`: the position of the stream at which the change
     /// was shipped, or `None` if it was not shipped or may have changed something unknown.
-    pub fn applied(&mut self, mark: MarkId, settled: Option<Seq>) {
-        let known = self.marks.get_mut(&mark).expect("a mark outlives its changes");
+    pub fn applied(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) {
+        let known = self.dirty_regions.get_mut(&dirty_region).expect("a mark outlives its changes");
         known.changes = known.changes.checked_sub(1).expect("each change ends once");
         known.settled = match (known.settled, settled) {
             (Some(_), Some(seq)) => Some(seq),
@@ -165,14 +173,14 @@ impl Intent {
     }
 
     /// Ends a change under `mark` that changed nothing.
-    pub fn unchanged(&mut self, mark: MarkId) {
-        let known = self.marks.get_mut(&mark).expect("a mark outlives its changes");
+    pub fn unchanged(&mut self, dirty_region: DirtyRegionId) {
+        let known = self.dirty_regions.get_mut(&dirty_region).expect("a mark outlives its changes");
         known.changes = known.changes.checked_sub(1).expect("each change ends once");
     }
 
     /// Records that everything under `mark` was copied up to this position of the stream.
-    pub fn copied(&mut self, mark: MarkId, seq: Seq) {
-        if let Some(known) = self.marks.get_mut(&mark) {
+    pub fn copied(&mut self, dirty_region: DirtyRegionId, seq: Seq) {
+        if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.settled = Some(seq);
         }
     }
@@ -180,35 +188,38 @@ impl Intent {
     /// Records that both copies are equal everywhere as of this position of the stream, once the
     /// target holds it durably.
     pub fn settle(&mut self, seq: Seq) {
-        for mark in self.marks.values_mut() {
-            mark.settled = Some(mark.settled.unwrap_or(seq));
+        for dirty_region in self.dirty_regions.values_mut() {
+            dirty_region.settled = Some(dirty_region.settled.unwrap_or(seq));
         }
     }
 
     /// Forgets what was shipped: under every mark the copies may differ from now on.
     pub fn unsettle(&mut self) {
-        for mark in self.marks.values_mut() {
-            mark.settled = None;
+        for dirty_region in self.dirty_regions.values_mut() {
+            dirty_region.settled = None;
         }
     }
 
     /// Takes the next batch to be made durable, unless one is being written.
-    pub fn take_batch(&mut self) -> Option<(BatchId, Vec<MarkId>)> {
+    pub fn take_batch(&mut self) -> Option<(BatchId, Vec<DirtyRegionId>)> {
         if self.writing.is_some() || self.next.is_empty() {
             return None;
         }
         self.last_batch = self.following();
-        let marks = std::mem::take(&mut self.next);
-        self.writing = Some((self.last_batch, marks.clone()));
-        Some((self.last_batch, marks))
+        let dirty_regions = std::mem::take(&mut self.next);
+        self.writing = Some((self.last_batch, dirty_regions.clone()));
+        Some((self.last_batch, dirty_regions))
     }
 
     /// Records that a batch is durable.
     pub fn durable(&mut self, batch: BatchId) {
-        let (writing, marks) = self.writing.take().expect("a batch becomes durable once");
+        let (writing, dirty_regions) = self.writing.take().expect("a batch becomes durable once");
         assert_eq!(writing, batch, "batches become durable one by one");
-        for mark in marks {
-            self.marks.get_mut(&mark).expect("a pending mark is not cleared").pending = None;
+        for dirty_region in dirty_regions {
+            self.dirty_regions
+                .get_mut(&dirty_region)
+                .expect("a pending mark is not cleared")
+                .pending = None;
         }
     }
 
@@ -224,17 +235,17 @@ impl Intent {
     /// `upto`: both copies hold everything under them durably. The marks in `kept` stay: changes
     /// that are held back name them without having announced themselves, and the data path forgets
     /// what the number of a cleared mark stands for.
-    pub fn clear(&mut self, upto: Seq, kept: &BTreeSet<MarkId>) -> Vec<MarkId> {
-        let cleared: Vec<MarkId> = self
-            .marks
+    pub fn clear(&mut self, upto: Seq, kept: &BTreeSet<DirtyRegionId>) -> Vec<DirtyRegionId> {
+        let cleared: Vec<DirtyRegionId> = self
+            .dirty_regions
             .iter()
-            .filter(|(_, mark)| mark.pending.is_none() && mark.changes == 0)
-            .filter(|(_, mark)| mark.settled.is_some_and(|seq| seq <= upto))
+            .filter(|(_, dirty_region)| dirty_region.pending.is_none() && dirty_region.changes == 0)
+            .filter(|(_, dirty_region)| dirty_region.settled.is_some_and(|seq| seq <= upto))
             .map(|(id, _)| *id)
             .filter(|id| !kept.contains(id))
             .collect();
-        for mark in &cleared {
-            self.marks.remove(mark);
+        for dirty_region in &cleared {
+            self.dirty_regions.remove(dirty_region);
         }
         cleared
     }
@@ -242,17 +253,19 @@ impl Intent {
     /// Whether any mark is settled at or before `upto`. Marks in use count too, so that
     /// [`Intent::clear`] may still find nothing to clear.
     pub fn clearable(&self, upto: Seq) -> bool {
-        self.marks.values().any(|mark| mark.settled.is_some_and(|seq| seq <= upto))
+        self.dirty_regions
+            .values()
+            .any(|dirty_region| dirty_region.settled.is_some_and(|seq| seq <= upto))
     }
 
     /// Changes announced under `mark` and not ended.
-    pub fn changes(&self, mark: MarkId) -> u32 {
-        self.marks.get(&mark).map_or(0, |known| known.changes)
+    pub fn changes(&self, dirty_region: DirtyRegionId) -> u32 {
+        self.dirty_regions.get(&dirty_region).map_or(0, |known| known.changes)
     }
 
     /// Whether `mark` is in the table and durable.
-    pub fn is_durable(&self, mark: MarkId) -> bool {
-        self.marks.get(&mark).is_some_and(|known| known.pending.is_none())
+    pub fn is_durable(&self, dirty_region: DirtyRegionId) -> bool {
+        self.dirty_regions.get(&dirty_region).is_some_and(|known| known.pending.is_none())
     }
 }
 

@@ -1,6 +1,6 @@
 //! What a resynchronisation compares and copies, and the steps in which it does so.
 //!
-//! A [`MarkedItem`] is what a mark stands for. The source reads it and sends [`ResyncStep`]s; the
+//! A [`DirtyItem`] is what a mark stands for. The source reads it and sends [`ResyncStep`]s; the
 //! target carries each out in its turn and gives a [`StepAnswer`] to those that ask. Items cover
 //! each other so that few marks suffice:
 //!
@@ -35,7 +35,7 @@ pub type Digest = [u8; 16];
 
 /// What a mark stands for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum MarkedItem {
+pub enum DirtyItem {
     Region { file: Location, index: u32 },
     File { file: Location },
     Attributes { at: Location },
@@ -216,7 +216,7 @@ impl std::fmt::Display for DifferenceKind {
     }
 }
 
-impl MarkedItem {
+impl DirtyItem {
     /// The encoding, as an [`ItemKey`](super::stream) or a record of the mark log.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)

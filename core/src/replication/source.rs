@@ -10,7 +10,7 @@
 //!    |------ order Solo ------------ Orphaned <------- target lost ------------|--|
 //! ```
 //! (*) A resynchronisation that began in Orphaned goes back to Orphaned: no barrier completes
-//! without the target before the order `Solo`, which comes once the new generation is durable.
+//! without the target before the order `Standalone`, which comes once the new generation is durable.
 //!
 //! * Solo: marks only; barriers wait for the local disk.
 //! * Resyncing: the same, while marked items are copied in passes ([`resync`]).
@@ -25,7 +25,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use crate::{
-    effect::{Outcome, SourceActivity, VolumeNews},
+    effect::{Outcome, SourceActivity, VolumeEvent},
     generation::Generation,
     ids::{OpId, Seq},
     machine::{Machine, Out, earliest},
@@ -57,21 +57,21 @@ pub use vocabulary::*;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SourceMode {
     /// Marks only.
-    Solo,
+    Standalone,
     /// Copying marked items.
     Resyncing,
     /// Ships, and barriers wait.
-    Enlisted,
+    InSync,
     /// Barriers stall.
-    Orphaned,
+    PeerLost,
 }
 
 #[derive(Debug, Clone)]
 enum SourceState {
-    Solo,
+    Standalone,
     Resyncing(Box<Resync>),
-    Enlisted,
-    Orphaned,
+    InSync,
+    PeerLost,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,11 +83,11 @@ enum SourceHealth {
 }
 
 impl SourceHealth {
-    const fn verdict(self) -> RequestVerdict {
+    const fn verdict(self) -> RequestDisposition {
         match self {
-            Self::Sound => RequestVerdict::AsApplied,
-            Self::Fenced => RequestVerdict::Fenced,
-            Self::Poisoned => RequestVerdict::LocalFailure,
+            Self::Sound => RequestDisposition::AsApplied,
+            Self::Fenced => RequestDisposition::Fenced,
+            Self::Poisoned => RequestDisposition::LocalFailure,
         }
     }
 }
@@ -150,7 +150,7 @@ pub struct ReplicationSource {
     admission: Option<Admission>,
     /// Why no target is admitted for now.
     barred: Option<String>,
-    /// Changes go on without the target, but barriers still wait for the order `Solo`.
+    /// Changes go on without the target, but barriers still wait for the order `Standalone`.
     parted: bool,
     connected: bool,
     /// The version of the stream that was agreed last.
@@ -176,7 +176,7 @@ impl ReplicationSource {
             record: GenerationRecord::Durable,
             rng,
             intent,
-            mode: SourceState::Solo,
+            mode: SourceState::Standalone,
             health: SourceHealth::Sound,
             closing: None,
             tickets: Vec::new(),
@@ -201,7 +201,7 @@ impl ReplicationSource {
         }
     }
 
-    /// If `held`, a new source acknowledges nothing before the order `Solo`.
+    /// If `held`, a new source acknowledges nothing before the order `Standalone`.
     pub fn hold_barriers(&mut self, held: bool) {
         let held = held && !active(Mutant::BarrierBeforeGeneration);
         self.record = if held { GenerationRecord::Deferred } else { GenerationRecord::Durable };
@@ -209,10 +209,10 @@ impl ReplicationSource {
 
     pub const fn mode(&self) -> SourceMode {
         match self.mode {
-            SourceState::Solo => SourceMode::Solo,
+            SourceState::Standalone => SourceMode::Standalone,
             SourceState::Resyncing(_) => SourceMode::Resyncing,
-            SourceState::Enlisted => SourceMode::Enlisted,
-            SourceState::Orphaned => SourceMode::Orphaned,
+            SourceState::InSync => SourceMode::InSync,
+            SourceState::PeerLost => SourceMode::PeerLost,
         }
     }
 
@@ -225,7 +225,7 @@ impl ReplicationSource {
     pub fn synchronised(&self) -> Option<SynchronisedStream> {
         let is_live = self.connected && self.closing.is_none() && !self.parted;
         let (generation, protocol, since) = (self.generation, self.protocol, self.caught_up_at);
-        (is_live && matches!(self.mode, SourceState::Enlisted)).then_some(SynchronisedStream {
+        (is_live && matches!(self.mode, SourceState::InSync)).then_some(SynchronisedStream {
             generation,
             protocol,
             since,
@@ -247,14 +247,14 @@ impl ReplicationSource {
         self.window.has_room(0) && !self.window.is_busy(now)
     }
 
-    /// Whether changes wait for a target that is gone, until the order `Solo`.
+    /// Whether changes wait for a target that is gone, until the order `Standalone`.
     pub fn is_held_up(&self) -> bool {
-        !self.held.is_empty() && (matches!(self.mode, SourceState::Orphaned) || self.is_stalled())
+        !self.held.is_empty() && (matches!(self.mode, SourceState::PeerLost) || self.is_stalled())
     }
 
     /// Whether changes wait for room because the target receives slowly.
     pub fn waits_for_slow_link(&self) -> bool {
-        !self.held.is_empty() && self.window.is_slow() && matches!(self.mode, SourceState::Enlisted)
+        !self.held.is_empty() && self.window.is_slow() && matches!(self.mode, SourceState::InSync)
     }
 
     /// Whether anything waits until the target has what was shipped.
@@ -269,7 +269,7 @@ impl ReplicationSource {
         if self.health == SourceHealth::Poisoned {
             return Outcome::Failed("a write or a sync of the data has failed".into());
         }
-        let waits = matches!(self.mode, SourceState::Enlisted)
+        let waits = matches!(self.mode, SourceState::InSync)
             && !(self.awaiting_receipt.is_empty()
                 && self.awaiting_durable.is_empty()
                 && self.held.is_empty());
@@ -287,22 +287,28 @@ impl ReplicationSource {
         self.open
     }
 
-    fn order(&mut self, now: Instant, op: OpId, order: SourceOrder, out: &mut Out<SourceAction>) {
-        match order {
-            SourceOrder::Serve { generation, held } => self.serve(generation, held, out),
-            SourceOrder::Admit { full } => {
+    fn command(
+        &mut self,
+        now: Instant,
+        op: OpId,
+        command: SourceCommand,
+        out: &mut Out<SourceAction>,
+    ) {
+        match command {
+            SourceCommand::Serve { generation, held } => self.serve(generation, held, out),
+            SourceCommand::Admit { full } => {
                 let full = full || self.admission.is_some_and(|earlier| earlier.full);
                 self.admission = Some(Admission { full });
             }
-            SourceOrder::Solo(generation) => self.go_solo(now, generation, out),
-            SourceOrder::Fence => self.fence(SourceHealth::Fenced, out),
-            SourceOrder::Close { clean } => return self.close(now, op, clean, out),
+            SourceCommand::Standalone(generation) => self.go_standalone(now, generation, out),
+            SourceCommand::Fence => self.fence(SourceHealth::Fenced, out),
+            SourceCommand::Close { clean } => return self.close(now, op, clean, out),
         }
-        out.push(SourceAction::Finished { op, outcome: self.order_outcome(order) });
+        out.push(SourceAction::Finished { op, outcome: self.command_outcome(command) });
     }
 
-    fn order_outcome(&self, order: SourceOrder) -> Outcome {
-        let serving = matches!(order, SourceOrder::Serve { .. } | SourceOrder::Solo(_));
+    fn command_outcome(&self, command: SourceCommand) -> Outcome {
+        let serving = matches!(command, SourceCommand::Serve { .. } | SourceCommand::Standalone(_));
         if serving && self.health == SourceHealth::Poisoned {
             return Outcome::Failed(
                 "the local disk failed: stop the module, repair the disk, start again".into(),
@@ -322,7 +328,7 @@ impl ReplicationSource {
         }
     }
 
-    fn go_solo(&mut self, now: Instant, generation: Generation, out: &mut Out<SourceAction>) {
+    fn go_standalone(&mut self, now: Instant, generation: Generation, out: &mut Out<SourceAction>) {
         if generation != self.generation || !matches!(self.mode, SourceState::Resyncing(_)) {
             self.drop_stream(out);
         }
@@ -342,9 +348,9 @@ impl ReplicationSource {
             self.connected = false;
             out.push(SourceAction::Disconnect);
         }
-        if !matches!(self.mode, SourceState::Solo) {
+        if !matches!(self.mode, SourceState::Standalone) {
             self.forget_shipped(out);
-            self.mode = SourceState::Solo;
+            self.mode = SourceState::Standalone;
         }
     }
 
@@ -366,7 +372,7 @@ impl ReplicationSource {
 
     fn poison(&mut self, error: String, out: &mut Out<SourceAction>) {
         if self.health != SourceHealth::Poisoned {
-            out.push(SourceAction::News(VolumeNews::Failed { error }));
+            out.push(SourceAction::Event(VolumeEvent::Failed { error }));
         }
         self.fence(SourceHealth::Poisoned, out);
     }
@@ -398,11 +404,13 @@ impl Machine for ReplicationSource {
             SourceInput::Submit { ticket, change } => self.submit(now, ticket, change, out),
             SourceInput::Applied { ticket, applied } => self.applied(now, ticket, applied, out),
             SourceInput::Flushed { ticket, ok } => self.flushed(ticket, ok, out),
-            SourceInput::MarksPersisted { batch, result } => {
-                self.marks_persisted(now, batch, result, out);
+            SourceInput::DirtyRegionsPersisted { batch, result } => {
+                self.dirty_regions_persisted(now, batch, result, out);
             }
             SourceInput::Synced { ok } => self.synced(now, ok, out),
-            SourceInput::Marked { marks, reason } => self.marked(now, &marks, reason, out),
+            SourceInput::Marked { dirty_regions, reason } => {
+                self.marked(now, &dirty_regions, reason, out)
+            }
             SourceInput::Barred { reason } => self.barred = reason,
             SourceInput::Verify(body) => {
                 if self.synchronised().is_some_and(|it| it.protocol >= STREAM_PROTOCOL_VERIFY) {
@@ -412,7 +420,7 @@ impl Machine for ReplicationSource {
             SourceInput::Part => self.part(now, out),
             SourceInput::Peer(input) => self.peer(now, input, out),
             SourceInput::Resync(input) => self.resync_input(now, input, out),
-            SourceInput::Order { op, order } => self.order(now, op, order, out),
+            SourceInput::Command { op, command } => self.command(now, op, command, out),
         }
         if self.closing.is_some() || matches!(self.mode, SourceState::Resyncing(_)) {
             self.advance(now, out);

@@ -40,7 +40,7 @@ pub const STREAM_PROTOCOL: u16 = 5;
 /// First version that has [`ToSource::SizesWanted`] and [`ToTarget::Sizes`].
 pub const STREAM_PROTOCOL_SIZES: u16 = 3;
 /// First version that has [`ToTarget::Marked`].
-pub const STREAM_PROTOCOL_MARKED: u16 = 3;
+pub const STREAM_PROTOCOL_DIRTY_REGIONS: u16 = 3;
 /// First version that has the resync steps `Remove`, `Names`, `Link` and `CompareLinked`.
 pub const STREAM_PROTOCOL_LINKS: u16 = 4;
 /// First version in which the target of a block volume says which of its regions hold data.
@@ -56,8 +56,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a frame before its header.
 pub const PREFIX_BYTES: usize = 8;
 pub const ITEM_KEY_BYTES_MAX: usize = CHANGE_BYTES_MAX;
-/// Items in one [`ToSource::Marks`].
-pub const MARKS_PER_MESSAGE_MAX: usize = 1_024;
+/// Items in one [`ToSource::DirtyRegions`].
+pub const DIRTY_REGIONS_PER_MESSAGE_MAX: usize = 1_024;
 
 /// What a mark stands for, in a form that both data paths understand.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -103,11 +103,11 @@ pub enum ToSource {
     /// First message.
     Hello(StreamHello),
     /// Parts of the target's copy that may differ.
-    Marks {
+    DirtyRegions {
         items: Vec<ItemKey>,
         /// The whole copy may differ.
         everything: bool,
-        /// No further `Marks` follow.
+        /// No further `DirtyRegions` follow.
         last: bool,
     },
     /// Cumulative acknowledgement.
@@ -157,7 +157,7 @@ pub enum ToTarget {
         reason: String,
     },
     /// The source holds the target's marks durably: the target may forget them.
-    MarksHeld,
+    DirtyRegionsHeld,
     /// Something to carry out in order.
     Element {
         /// Its place in the order.
@@ -181,7 +181,9 @@ pub fn in_messages(items: impl IntoIterator<Item = ItemKey>) -> Vec<Vec<ItemKey>
         // Half of a header: the rest is for their encoding.
         let length = item.0.len();
         match messages.last_mut() {
-            Some(last) if last.len() < MARKS_PER_MESSAGE_MAX && length <= room => last.push(item),
+            Some(last) if last.len() < DIRTY_REGIONS_PER_MESSAGE_MAX && length <= room => {
+                last.push(item)
+            }
             _ => {
                 room = HEADER_BYTES_MAX / 2;
                 messages.push(vec![item]);

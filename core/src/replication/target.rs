@@ -17,14 +17,17 @@
 use std::time::Duration;
 
 use crate::{
-    effect::{Outcome, VolumeNews},
+    effect::{Outcome, VolumeEvent},
     generation::Generation,
     ids::{OpId, Seq},
     machine::{Machine, Out, earliest},
     mutant::{Mutant, active},
-    replication::stream::{
-        self, ResumedStream, STREAM_PROTOCOL, STREAM_PROTOCOL_OLDEST, StreamHello, ToSource,
-        ToTarget,
+    replication::{
+        StoreFailure,
+        stream::{
+            self, ResumedStream, STREAM_PROTOCOL, STREAM_PROTOCOL_OLDEST, StreamHello, ToSource,
+            ToTarget,
+        },
     },
     time::Instant,
 };
@@ -178,14 +181,14 @@ impl ReplicationTarget {
         }
         self.state = TargetState::Connecting;
         if was_in {
-            out.push(TargetAction::News(VolumeNews::PeerLost { reason }));
+            out.push(TargetAction::Event(VolumeEvent::PeerLost { reason }));
             return;
         }
         // A source that has just started is reached at the second or third attempt: no news yet.
         let since = *self.failing_since.get_or_insert(now);
         if now >= since + TROUBLE_DELAY && self.refusal.as_ref() != Some(&reason) {
             self.refusal = Some(reason.clone());
-            out.push(TargetAction::News(VolumeNews::Trouble { reason }));
+            out.push(TargetAction::Event(VolumeEvent::Trouble { reason }));
         }
     }
 
@@ -213,27 +216,27 @@ impl ReplicationTarget {
                 // Every attempt is refused with the same words: they are news once.
                 if self.refusal.as_ref() != Some(&reason) {
                     self.refusal = Some(reason.clone());
-                    out.push(TargetAction::News(VolumeNews::PeerLost { reason: reason.clone() }));
+                    out.push(TargetAction::Event(VolumeEvent::PeerLost { reason: reason.clone() }));
                 }
                 self.hang_up(now, reason, out);
             }
-            ToTarget::MarksHeld => {
-                out.push(TargetAction::ForgetMarks);
+            ToTarget::DirtyRegionsHeld => {
+                out.push(TargetAction::ForgetDirtyRegions);
                 if active(Mutant::CaughtUpTooEarly) {
                     let generation = self.config.generation;
-                    let news = VolumeNews::CaughtUp { generation, bytes_copied: 0 };
-                    out.push(TargetAction::News(news));
+                    let event = VolumeEvent::CaughtUp { generation, bytes_copied: 0 };
+                    out.push(TargetAction::Event(event));
                 }
             }
             ToTarget::Element { seq, element } => {
                 self.received(now, seq, ElementKind::from(&element), out);
             }
             ToTarget::Progress(progress) => {
-                out.push(TargetAction::News(VolumeNews::Progress(progress)));
+                out.push(TargetAction::Event(VolumeEvent::Progress(progress)));
             }
             // The data path asks for the sizes and takes the answer.
             ToTarget::Sizes(_) => {}
-            ToTarget::Marked { .. } if active(Mutant::SourceMarksForgotten) => {}
+            ToTarget::Marked { .. } if active(Mutant::SourceDirtyRegionsForgotten) => {}
             ToTarget::Marked { items, cleared: false } => out.push(TargetAction::Mark(items)),
             ToTarget::Marked { items, cleared: true } => out.push(TargetAction::Unmark(items)),
         }
@@ -261,7 +264,7 @@ impl ReplicationTarget {
             return;
         }
         self.begin_stream(session, after);
-        out.push(TargetAction::SendMarks);
+        out.push(TargetAction::SendDirtyRegions);
     }
 
     /// A new stream starts after `after`. Nothing of an earlier one is under way, because no
@@ -315,12 +318,12 @@ impl ReplicationTarget {
         self.announce(out);
     }
 
-    fn applied(&mut self, seq: Seq, result: Result<(), String>, out: &mut Out<TargetAction>) {
+    fn applied(&mut self, seq: Seq, result: Result<(), StoreFailure>, out: &mut Out<TargetAction>) {
         if self.state == TargetState::Failed {
             return;
         }
         if let Err(error) = result {
-            self.fail(error, out);
+            self.fail(error.to_string(), out);
             return;
         }
         assert_eq!(seq, self.applied.next(), "elements are carried out in order");
@@ -370,7 +373,7 @@ impl ReplicationTarget {
         if self.state == TargetState::Syncing {
             self.state = TargetState::Following;
         }
-        out.push(TargetAction::News(VolumeNews::CaughtUp { generation, bytes_copied }));
+        out.push(TargetAction::Event(VolumeEvent::CaughtUp { generation, bytes_copied }));
     }
 
     fn acknowledge(&mut self, out: &mut Out<TargetAction>) {
@@ -403,10 +406,10 @@ impl ReplicationTarget {
             let outcome = Outcome::Failed(error.clone());
             out.push(TargetAction::Finished { op: drain.op, outcome });
         }
-        out.push(TargetAction::News(VolumeNews::Failed { error }));
+        out.push(TargetAction::Event(VolumeEvent::Failed { error }));
     }
 
-    fn order(&mut self, op: OpId, out: &mut Out<TargetAction>) {
+    fn command(&mut self, op: OpId, out: &mut Out<TargetAction>) {
         if self.state == TargetState::Ended {
             out.push(TargetAction::Finished { op, outcome: Outcome::Done });
             return;
@@ -481,7 +484,7 @@ impl Machine for ReplicationTarget {
                     self.fail(error, out);
                 }
             }
-            TargetInput::Order { op, .. } => self.order(op, out),
+            TargetInput::Command { op, .. } => self.command(op, out),
         }
     }
 

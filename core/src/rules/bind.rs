@@ -12,7 +12,7 @@ use crate::resource::{ResourceEntry, ResourceName, ResourceSide, ResourceState, 
 const REASONS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct RuleVerdict {
+pub struct RuleOutcome {
     pub action: RuleAction,
     /// Label of the rule that fired.
     pub rule: String,
@@ -32,7 +32,7 @@ pub struct UndecidedRule {
 pub struct Evaluation {
     /// The strongest action that a firing rule asks for and the module can do now; of equally
     /// strong ones the first.
-    pub verdict: Option<RuleVerdict>,
+    pub verdict: Option<RuleOutcome>,
     /// The first wait rule that is undecided.
     pub pending: Option<UndecidedRule>,
     /// Resources that rules set: the name, the state, and the rule's label.
@@ -182,7 +182,7 @@ pub fn evaluate(
     };
     let label = |number: usize| bound.rules[number].0.label.clone();
     Evaluation {
-        verdict: best.map(|(action, number)| RuleVerdict {
+        verdict: best.map(|(action, number)| RuleOutcome {
             action,
             rule: label(number),
             resources: reasons(number, Truth::True),

@@ -16,7 +16,7 @@ use super::{
     lexer::{ERRORS_MAX, Token, TokenKind, split},
     lua,
 };
-use crate::resource::{ResourceName, ResourceSide, ResourceState};
+use crate::resource::{ResourceError, ResourceName, ResourceSide, ResourceState};
 
 /// Deepest nesting of conditions: the parser calls itself for each level.
 const DEPTH_MAX: u32 = 32;
@@ -166,8 +166,9 @@ impl Parser {
         let names = "stop(), stopstart(), wait(), restart(), swap() or wakeup()";
         let (token, word) = self.word("an action", &format!("write {names}"))?;
         if self.take_if(&TokenKind::Assign) {
-            let name: ResourceName =
-                word.parse().map_err(|text: String| error(&token, text, "write class.id"))?;
+            let name: ResourceName = word.parse().map_err(|wrong: ResourceError| {
+                error(&token, wrong.to_string(), "write class.id")
+            })?;
             // Rules of the first release could assign `proc`, to no effect: errd writes over it.
             if name.is_own() && name.class() != "proc" {
                 let message = format!("{name} belongs to Havre and cannot be assigned");
@@ -190,7 +191,9 @@ impl Parser {
 
     fn state(&mut self) -> Result<ResourceState, RuleError> {
         let (token, word) = self.word("a state", "write up, down, init or unknown")?;
-        word.parse().map_err(|text: String| error(&token, text, "write up, down, init or unknown"))
+        word.parse().map_err(|wrong: ResourceError| {
+            error(&token, wrong.to_string(), "write up, down, init or unknown")
+        })
     }
 
     fn any_of(&mut self, depth: u32) -> Result<RuleCondition, RuleError> {
@@ -272,8 +275,9 @@ fn reference(token: &Token, word: &str) -> Result<ResourceReference, RuleError> 
         Some((class, "?")) if !class.is_empty() => ResourceSelection::Any,
         Some((class, "*")) if !class.is_empty() => ResourceSelection::All,
         _ => {
-            let name: ResourceName =
-                rest.parse().map_err(|text: String| error(token, text, "write class.id"))?;
+            let name: ResourceName = rest.parse().map_err(|wrong: ResourceError| {
+                error(token, wrong.to_string(), "write class.id")
+            })?;
             ResourceSelection::One(name.id().to_owned())
         }
     };

@@ -11,7 +11,7 @@ fn table(states: &[(&str, ResourceState)]) -> Resources {
         let name = name.parse().expect("a name");
         let place = resources.place(&name, Instant::ZERO).expect("room");
         resources.set_active(Instant::ZERO, place, true, "test");
-        resources.set(Instant::ZERO, place, *state, ("test", ""));
+        resources.set(Instant::ZERO, place, *state, "test", "");
     }
     resources
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::WaitReason;
@@ -11,8 +12,8 @@ macro_rules! reasons {
     ($($name:ident = $text:literal,)*) => {
         /// Why a module has its state.
         ///
-        /// The command line and other programs read it as text, which nodes of other releases
-        /// understand; a reason that is not in the list becomes [`Told`](Self::Told).
+        /// JSON holds only its text, so a reason that is read from JSON is [`Told`](Self::Told).
+        /// Programs decide by the [`ReasonCode`] that stands beside the text.
         #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(remote = "Self")]
         pub enum StateReason {
@@ -23,8 +24,42 @@ macro_rules! reasons {
             Told(String),
         }
 
-        /// The reasons that carry no data, with their texts.
-        const PLAIN: &[(StateReason, &str)] = &[$((StateReason::$name, $text),)*];
+        /// Why a module has its state. Codes are added in later releases, but never renamed.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+        #[serde(rename_all = "snake_case")]
+        pub enum ReasonCode {
+            $(#[doc = $text] $name,)*
+            /// The module waits, and the field `wait` says for what.
+            Waits,
+            /// A checker, a failover rule or a failed script has stopped the module.
+            StoppedAutomatically,
+            /// Any other reason, or a code of a later release.
+            #[serde(other)]
+            Other,
+        }
+
+        impl StateReason {
+            pub fn code(&self) -> ReasonCode {
+                match self {
+                    $(Self::$name => ReasonCode::$name,)*
+                    Self::Waits(_) => ReasonCode::Waits,
+                    Self::StoppedBy(actor) if actor.reason().is_empty() => ReasonCode::Stopped,
+                    Self::StoppedBy(_) => ReasonCode::StoppedAutomatically,
+                    Self::Told(_) => ReasonCode::Other,
+                }
+            }
+        }
+
+        impl fmt::Display for StateReason {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                match self {
+                    $(Self::$name => f.write_str($text),)*
+                    Self::Waits(reason) => reason.fmt(f),
+                    Self::StoppedBy(actor) => write!(f, "stopped{}", actor.reason()),
+                    Self::Told(text) => f.write_str(text),
+                }
+            }
+        }
     };
 }
 
@@ -49,11 +84,11 @@ reasons! {
     AsksForQuorum = "asking for quorum",
     NoHeartbeatOfPrimary = "no heartbeat of the primary",
     PrimaryStopped = "the primary stopped",
-    Ordered = "ordered by an administrator",
+    Commanded = "ordered by an administrator",
     UpToDate = "this copy is up to date",
     CouldNotBecomePrimary = "could not become primary",
     RecordNotWritten = "the record could not be written",
-    RightLost = "the right to run was lost",
+    LeaseLost = "the right to run was lost",
     OtherIsPrimary = "the other node is primary",
     PrimaryHeardAgain = "the primary is heard again",
     PrimaryGoesOnAlone = "the primary goes on alone",
@@ -79,27 +114,6 @@ impl From<WaitReason> for StateReason {
     }
 }
 
-impl From<&str> for StateReason {
-    fn from(text: &str) -> Self {
-        let known = PLAIN.iter().find(|(_, known)| *known == text);
-        known.map_or_else(|| Self::Told(text.to_owned()), |(reason, _)| reason.clone())
-    }
-}
-
-impl fmt::Display for StateReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Waits(reason) => reason.fmt(f),
-            Self::StoppedBy(actor) => write!(f, "stopped{}", actor.reason()),
-            Self::Told(text) => f.write_str(text),
-            plain => {
-                let known = PLAIN.iter().find(|(reason, _)| reason == plain);
-                f.write_str(known.map_or("", |(_, text)| text))
-            }
-        }
-    }
-}
-
 /// Timelines show the text.
 impl fmt::Debug for StateReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,7 +121,7 @@ impl fmt::Debug for StateReason {
     }
 }
 
-impl schemars::JsonSchema for StateReason {
+impl JsonSchema for StateReason {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "StateReason".into()
     }
@@ -126,7 +140,7 @@ impl Serialize for StateReason {
 impl<'de> Deserialize<'de> for StateReason {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         if from.is_human_readable() {
-            return Ok(String::deserialize(from)?.as_str().into());
+            return String::deserialize(from).map(Self::Told);
         }
         Self::deserialize(from)
     }
@@ -138,13 +152,10 @@ mod tests {
 
     #[test]
     fn programs_read_text_and_machines_keep_the_type() {
-        for (reason, text) in PLAIN {
-            assert_eq!(StateReason::from(*text), *reason, "two reasons have this text");
-        }
         let stopped = StateReason::StoppedBy(Actor::Rule("r".to_owned()));
         for reason in [StateReason::Swap, WaitReason::NoQuorum.into(), stopped] {
             let image = crate::image::encode(&reason).expect("it has an encoding");
-            assert_eq!(crate::image::decode::<StateReason>(&image), Ok(reason));
+            assert_eq!(crate::image::decode::<StateReason>(&image).ok(), Some(reason));
         }
         assert_eq!(StateReason::Swap.to_string(), "swap");
     }

@@ -3,25 +3,26 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Phase, State};
-use crate::effect::ModuleOrder;
+use super::{Phase, Refusal, RefusalCode, State};
+use crate::effect::ModuleCommand;
 
 /// Whether a module would carry out an order now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OrderStatus {
-    pub order: ModuleOrder,
+pub struct CommandStatus {
+    #[serde(rename = "order")]
+    pub command: ModuleCommand,
     /// Why not; `None`: it would.
-    pub refusal: Option<OrderRefusal>,
+    pub refusal: Option<CommandRefusal>,
 }
 
-impl OrderStatus {
-    pub(crate) fn all(refusal: impl Fn(ModuleOrder) -> Option<OrderRefusal>) -> Vec<Self> {
-        ModuleOrder::ALL.map(|order| Self { order, refusal: refusal(order) }).into()
+impl CommandStatus {
+    pub(crate) fn all(refusal: impl Fn(ModuleCommand) -> Option<CommandRefusal>) -> Vec<Self> {
+        ModuleCommand::ALL.map(|command| Self { command, refusal: refusal(command) }).into()
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum OrderRefusal {
+pub enum CommandRefusal {
     /// It runs.
     Started(State, Phase),
     /// It waits for something.
@@ -39,7 +40,8 @@ pub enum OrderRefusal {
     /// Mirror: the other node is stopped, and cannot be followed.
     NobodyToFollow(String),
     /// Mirror: this copy is half overwritten.
-    HalfCopied,
+    #[serde(rename = "HalfCopied")]
+    InconsistentCopy,
     /// Mirror: there is no pair of a primary and a synchronised secondary.
     NoRolesToSwap(State, Phase),
     /// Mirror: it shares no clients.
@@ -60,7 +62,32 @@ pub enum OrderRefusal {
     NobodyElse,
 }
 
-impl OrderRefusal {
+impl CommandRefusal {
+    /// The code and the text of this refusal for the module `name`.
+    pub fn refusal(&self, name: &str) -> Refusal {
+        let code = match self {
+            Self::Started(..) => RefusalCode::AlreadyStarted,
+            Self::StartedAndWaits => RefusalCode::AlreadyStarted,
+            Self::StopFirst(..) => RefusalCode::NeedsStop,
+            Self::StoppedAlready => RefusalCode::AlreadyStopped,
+            Self::Stopped => RefusalCode::Stopped,
+            Self::NotReady(..) => RefusalCode::NotReady,
+            Self::PrimaryElsewhere(..) => RefusalCode::PrimaryElsewhere,
+            Self::NobodyToFollow(..) => RefusalCode::NoPrimaryYet,
+            Self::InconsistentCopy => RefusalCode::InconsistentCopy,
+            Self::NoRolesToSwap(..) => RefusalCode::SecondaryNotInSync,
+            Self::NotAFarm => RefusalCode::WrongMode,
+            Self::NoPrimary => RefusalCode::WrongMode,
+            Self::NotAMember => RefusalCode::NotAMember,
+            Self::NotUp(..) => RefusalCode::NotReady,
+            Self::NoSharedAddress => RefusalCode::NoSharedAddress,
+            Self::DrainedAlready => RefusalCode::AlreadyDrained,
+            Self::NotDrained => RefusalCode::NotDrained,
+            Self::NobodyElse => RefusalCode::LastMember,
+        };
+        Refusal::new(code, self.text(name))
+    }
+
     /// For people; `name` is the module's.
     pub fn text(&self, name: &str) -> String {
         match self {
@@ -87,7 +114,7 @@ impl OrderRefusal {
             Self::NobodyToFollow(node) => {
                 format!("{name} is not primary on {node}: start it there first")
             }
-            Self::HalfCopied => "data may be inconsistent: this copy was stopped during \
+            Self::InconsistentCopy => "data may be inconsistent: this copy was stopped during \
                                  resynchronisation; start the other node, or accept mixed data \
                                  with `prim --force`"
                 .to_owned(),

@@ -21,7 +21,8 @@ pub enum VerdictAdvice {
     /// A maintenance switch keeps a failure of the application from being noticed.
     ChecksOff { node: String },
     /// Quarantined files wait for somebody to acknowledge them.
-    KeptAside {
+    #[serde(rename = "kept_aside")]
+    QuarantinedFiles {
         node: String,
         place: String,
         #[serde(default)]
@@ -78,9 +79,9 @@ pub(super) fn gather(verdict: &Verdict, members: &[Member<'_>]) -> Vec<VerdictAd
             let (resource, class) = (idle.resource.clone(), idle.class.clone());
             advice.push(VerdictAdvice::NeverEnabled { resource, class });
         }
-        for kept in &status.kept_aside {
+        for kept in &status.quarantined_folders {
             let (place, files) = (kept.place.clone(), kept.entries);
-            advice.push(VerdictAdvice::KeptAside { node: node(), place, files });
+            advice.push(VerdictAdvice::QuarantinedFiles { node: node(), place, files });
         }
         if member.safeguards().is_some_and(|known| known.witness_switched_off) {
             advice.push(VerdictAdvice::WitnessSwitchedOff);

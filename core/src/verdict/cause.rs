@@ -154,7 +154,8 @@ impl VerdictCause {
             Self::GaveUp { .. } => 6,
             Self::Waits { reason: WaitReason::PeerNotReady, .. } => 2,
             Self::Waits {
-                reason: WaitReason::NotUpToDate | WaitReason::HalfCopied | WaitReason::NeverStarted,
+                reason:
+                    WaitReason::NotUpToDate | WaitReason::InconsistentCopy | WaitReason::NeverStarted,
                 ..
             } => 4,
             Self::Waits { .. } => 5,

@@ -18,7 +18,8 @@ pub enum DataChoice {
     /// Each copy has changes that the other lacks.
     Diverged,
     /// No copy within reach is known to be whole.
-    HalfCopy,
+    #[serde(rename = "half_copy")]
+    InconsistentCopy,
     /// The other node is silent, and its data may be newer.
     LostServer,
     /// The other node and the arbiter are silent: the application may still run there.
@@ -56,7 +57,7 @@ fn alone(left: &Member<'_>, has_data: bool) -> Option<DataChoice> {
         _ if has_data && never_ran(status) => Some(DataChoice::FirstStart),
         // A plain start may be enough.
         _ if status.state == State::Stop => None,
-        (_, CopyState::Inconsistent) => Some(DataChoice::HalfCopy),
+        (_, CopyState::Inconsistent) => Some(DataChoice::InconsistentCopy),
         _ => Some(DataChoice::LostServer),
     }
 }
@@ -75,7 +76,7 @@ fn together(pair: [&Member<'_>; 2]) -> Option<DataChoice> {
         return Some(DataChoice::Diverged);
     }
     let stuck = |status: &ModuleStatus| status.state == State::Wait && !status.up_to_date;
-    (stuck(one) && stuck(other)).then_some(DataChoice::HalfCopy)
+    (stuck(one) && stuck(other)).then_some(DataChoice::InconsistentCopy)
 }
 
 /// Whether this node knows of no data, here or on its peer, and nothing else holds it.

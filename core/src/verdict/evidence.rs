@@ -6,7 +6,7 @@ use super::{NodeStatement, VerdictCause};
 use crate::{
     mutant::{self, Mutant},
     rules::RuleAction,
-    status::{MirrorSafeguards, ModuleStatus, PeerStatus, Phase, State, StateReason, WaitReason},
+    status::{MirrorSafeguards, ModuleStatus, PeerStatus, Phase, ReasonCode, State, WaitReason},
 };
 
 /// What one node says of one module.
@@ -138,7 +138,7 @@ impl<'a> Member<'a> {
             return Some(VerdictCause::StartFailed { node, script });
         }
         // A release that lists no orders tells of a failed script in this text only.
-        if let Some(problem) = status.problem.clone().filter(|_| status.orders.is_empty()) {
+        if let Some(problem) = status.problem.clone().filter(|_| status.commands.is_empty()) {
             return Some(VerdictCause::Trouble { node, problem });
         }
         let rule = status.checks.rule.as_ref()?;
@@ -170,13 +170,10 @@ impl<'a> Member<'a> {
 
 /// Why the module stopped, if no person stopped it.
 fn involuntary_stop(status: &ModuleStatus) -> Option<String> {
-    // Reasons travel as text: judge by the text, so that all nodes come to the same verdict.
-    let text = status.reason.to_string();
-    let told = matches!(
-        StateReason::from(text.as_str()),
-        StateReason::Told(_) | StateReason::CouldNotStart
-    );
-    (told || status.checks.guard.reached).then_some(text)
+    use ReasonCode::{CouldNotStart, Other, StoppedAutomatically, Waits};
+    let failed =
+        matches!(status.reason_code(), CouldNotStart | Other | StoppedAutomatically | Waits);
+    (failed || status.checks.restart_limit.reached).then(|| status.reason.to_string())
 }
 
 /// Why none of these nodes serves.

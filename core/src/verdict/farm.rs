@@ -44,11 +44,11 @@ fn standing(judge: &Member<'_>, member: &Member<'_>) -> Option<MemberStanding> {
 /// Two members take clients, and neither hears the other. The last word of a dead member does not
 /// look like this: it still heard the others.
 fn split(sharing: &[&Member<'_>]) -> Option<VerdictCause> {
-    let strangers = |one: &Member<'_>| {
+    let outsiders = |one: &Member<'_>| {
         let apart = |other: &&&Member<'_>| one.misses(other) && other.misses(one);
         sharing.iter().filter(|other| other.name != one.name).filter(apart).count()
     };
-    let (count, node) = sharing.iter().map(|member| (strangers(member), member.name)).max()?;
+    let (count, node) = sharing.iter().map(|member| (outsiders(member), member.name)).max()?;
     (count > 0).then(|| VerdictCause::NotHeard { node: node.to_owned() })
 }
 

@@ -126,7 +126,7 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
         _ if other.wait() == Some(&WaitReason::Diverged) => return Some(VerdictCause::Diverged),
         _ => return Some(other.obstacle()),
     }
-    let trusted = mutant::active(Mutant::VerdictTrustsHalfCopy);
+    let trusted = mutant::active(Mutant::VerdictTrustsInconsistentCopy);
     if other.shown != SECONDARY && !trusted {
         return Some(catching_up(primary, other, stalled.into_iter().next()));
     }

@@ -25,7 +25,7 @@ pub enum Message {
         module: ModuleId,
         /// Number of the claim.
         nonce: u64,
-        verdict: ClaimVerdict,
+        verdict: ClaimDecision,
     },
     Witness {
         module: ModuleId,
@@ -151,7 +151,7 @@ pub struct Claim {
 
 /// The peer's answer to a [`Claim`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ClaimVerdict {
+pub enum ClaimDecision {
     /// The peer's copy is durably marked as outdated, and the peer will not become primary while
     /// it hears the asking node.
     Granted,
@@ -216,12 +216,12 @@ impl WitnessVerb {
 pub struct WitnessReply {
     /// Number of the question.
     pub nonce: u64,
-    pub verdict: WitnessVerdict,
+    pub verdict: WitnessAnswer,
 }
 
 /// The witness's verdicts. Durable on the witness before they leave it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WitnessVerdict {
+pub enum WitnessAnswer {
     /// The lease is held, counted from the moment at which the question was sent.
     Granted {
         /// The epoch of the lease.

@@ -12,7 +12,7 @@ use havre_core::{
     status::VirtualIp,
 };
 use havre_lab::machines::cable::Cable;
-use havre_linux::network::xdp::filters::{FilterNewsSink, PacketFilters};
+use havre_linux::network::xdp::filters::{FilterEventSink, PacketFilters};
 
 use crate::subject::{DIRECTED, PORT};
 
@@ -78,7 +78,7 @@ pub(crate) fn print(rounds: usize) -> Result<()> {
     println!("|---|---|---|---|");
     for (nodes, groups) in [(3, 1), (32, 16)] {
         let mut times = cable.at(0, || -> Result<_> {
-            let filters = PacketFilters::start(directory.path(), FilterNewsSink::new(|_, _| ()))?;
+            let filters = PacketFilters::start(directory.path(), FilterEventSink::new(|_, _| ()))?;
             let mut set = |number| -> Result<Duration> {
                 let (table, ticket) = (table(number, nodes, groups), filters.ticket(MODULE));
                 let begun = Instant::now();

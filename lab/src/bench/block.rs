@@ -56,9 +56,9 @@ impl BenchmarkDisk {
         DiskImage::create(image::SYSTEM.open, &here.images[0], SEQUENTIAL_BYTES)?;
         let notes = here.notes.clone();
         let volumes = if contract.is_some() {
-            let (source, mut news) = cable.at(0, || BlockVolume::start(here))?;
+            let (source, mut event) = cable.at(0, || BlockVolume::start(here))?;
             let volumes = vec![source, cable.at(1, || BlockVolume::start(there))?.0];
-            get_in_sync(|end, request| volumes[end].order_and_wait(request), &mut news)?;
+            get_in_sync(|end, request| volumes[end].send_command_and_wait(request), &mut event)?;
             volumes
         } else {
             vec![cable.at(0, || BlockVolume::serve_alone(here))?.0]

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use havre_core::{
     config::module::{BarrierAcknowledgement, DirectWrites, WriteMode},
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{Phase, State},
 };
 use rustix::mount::MountFlags;
@@ -125,12 +125,12 @@ impl DaemonPair {
     /// Starts the secondary; says how long it took to be in sync, `None` if more than `limit`.
     pub(super) fn follow(&self, limit: Duration) -> Result<Option<Duration>> {
         let begun = Instant::now();
-        self.cluster.order(1, MODULE, ModuleOrder::Second { full_resync: false })?;
+        self.cluster.command(1, MODULE, ModuleCommand::Second { full_resync: false })?;
         Ok(self.reaches(1, State::Second, limit)?.then(|| begun.elapsed()))
     }
 
     pub(super) fn stop_secondary(&self) -> Result<()> {
-        self.cluster.order(1, MODULE, ModuleOrder::Stop)?;
+        self.cluster.command(1, MODULE, ModuleCommand::Stop)?;
         self.wait_for(1, State::Stop)?;
         self.wait_for(0, State::Alone)
     }

@@ -29,22 +29,22 @@ pub(super) fn sqlite(directory: &Path, journal: SqliteJournal, time: Duration) -
     let table = format!("pragma journal_mode={mode}; create table t (id integer, text text);");
     shell(&database, &table)?;
     let rows = (per_second * time.as_secs_f64()).max(100.0) as u32;
-    let mut orders = format!("pragma synchronous={synchronous};\n");
+    let mut commands = format!("pragma synchronous={synchronous};\n");
     for row in 0..rows {
-        orders.push_str(&format!("insert into t values ({row}, '{:0100}');\n", row));
+        commands.push_str(&format!("insert into t values ({row}, '{:0100}');\n", row));
     }
     let begun = Instant::now();
-    shell(&database, &orders)?;
+    shell(&database, &commands)?;
     Ok(f64::from(rows) / begun.elapsed().as_secs_f64())
 }
 
-fn shell(database: &Path, orders: &str) -> Result<()> {
+fn shell(database: &Path, commands: &str) -> Result<()> {
     let mut shell = Command::new("sqlite3");
     shell.args(["-batch", "-bail"]).arg(database).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut shell = shell.spawn().context("sqlite3")?;
     let mut input = shell.stdin.take().context("no standard input")?;
     // sqlite3 ends early only after an error, which its exit status below shows.
-    let _ = input.write_all(orders.as_bytes());
+    let _ = input.write_all(commands.as_bytes());
     drop(input);
     ensure!(shell.wait()?.success(), "sqlite3 failed on {}", database.display());
     Ok(())

@@ -17,7 +17,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{ModuleStatus, Phase, State},
 };
 
@@ -192,9 +192,9 @@ pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<Mo
         reach(&cluster, number, all(|module| module.state == State::Stop))?;
     }
     let begun = Instant::now();
-    order_all(&cluster, 0, to_mirrors(ModuleOrder::Prim { full_resync: false, force: false }))?;
+    send_to_all(&cluster, 0, to_mirrors(ModuleCommand::Prim { full_resync: false, force: false }))?;
     reach(&cluster, 0, all(serves))?;
-    order_all(&cluster, 1, to_mirrors(ModuleOrder::Second { full_resync: false }))?;
+    send_to_all(&cluster, 1, to_mirrors(ModuleCommand::Second { full_resync: false }))?;
     reach(&cluster, 0, all(|module| serves(module) && !is_alone(module)))?;
     reach(&cluster, 1, all(follows))?;
     let start = begun.elapsed();
@@ -218,11 +218,11 @@ pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<Mo
     // A returning node first cleans up after its last run; only then are its modules in STOP.
     let stopped = |module: &ModuleStatus| module.state == State::Stop;
     reach(&cluster, 0, |status| status.len() == modules.len() && status.iter().all(stopped))?;
-    order_all(&cluster, 0, to_mirrors(ModuleOrder::Start))?;
+    send_to_all(&cluster, 0, to_mirrors(ModuleCommand::Start))?;
     reach(&cluster, 0, all(follows))?;
     reach(&cluster, 1, all(|module| serves(module) && !is_alone(module)))?;
     let begun = Instant::now();
-    order_all(&cluster, 0, to_mirrors(ModuleOrder::Swap))?;
+    send_to_all(&cluster, 0, to_mirrors(ModuleCommand::Swap))?;
     reach(&cluster, 0, all(|module| serves(module) && !is_alone(module)))?;
     reach(&cluster, 1, all(follows))?;
     let swap_back = begun.elapsed();
@@ -324,20 +324,20 @@ fn modules(data: &Path, plan: ModulesPlan) -> Vec<ModuleSpec> {
 }
 
 /// This order for mirrors; other modules are started.
-fn to_mirrors(order: ModuleOrder) -> impl Fn(&ModuleStatus) -> ModuleOrder {
-    move |module| if is_mirror(module) { order } else { ModuleOrder::Start }
+fn to_mirrors(command: ModuleCommand) -> impl Fn(&ModuleStatus) -> ModuleCommand {
+    move |module| if is_mirror(module) { command } else { ModuleCommand::Start }
 }
 
-fn order_all(
+fn send_to_all(
     cluster: &Cluster,
     number: usize,
-    order: impl Fn(&ModuleStatus) -> ModuleOrder,
+    command: impl Fn(&ModuleStatus) -> ModuleCommand,
 ) -> Result<()> {
     let snapshot = cluster.snapshot(number).context("the daemon answers")?;
     for module in &snapshot.node.modules {
-        let order = order(module);
-        if order != ModuleOrder::Start || module.state == State::Stop {
-            cluster.order(number, &module.name, order)?;
+        let command = command(module);
+        if command != ModuleCommand::Start || module.state == State::Stop {
+            cluster.command(number, &module.name, command)?;
         }
     }
     Ok(())

@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use havre_core::{
     config::module::{ReplicatedConfig, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId},
 };
@@ -76,17 +76,17 @@ impl DataPathPair {
                 listen: SocketAddr::new(Cable::address(end), PORT),
                 peer: SocketAddr::new(Cable::address(1 - end), PORT),
                 security: security.clone(),
-                holder: None,
+                descriptor_store: None,
                 trust: SyncTrust::noted_in(bases[end].join("unsynced")),
                 seed: 1,
             });
-        let (source, mut news) = cable.at(0, || start(here))?;
+        let (source, mut event) = cable.at(0, || start(here))?;
         let (target, _) = cable.at(1, || start(there))?;
         let pair =
             Self { volumes: [source, target].map(Arc::new), lost: Arc::default(), _cable: cable };
-        get_in_sync(|end, request| ask(&pair.volumes[end], request), &mut news)?;
+        get_in_sync(|end, request| ask(&pair.volumes[end], request), &mut event)?;
         let (source, lost) = (Arc::downgrade(&pair.volumes[0]), Arc::clone(&pair.lost));
-        std::thread::Builder::new().spawn(move || go_on_alone(&source, news, &lost))?;
+        std::thread::Builder::new().spawn(move || go_on_alone(&source, event, &lost))?;
         Ok(pair)
     }
 
@@ -102,15 +102,17 @@ impl DataPathPair {
 /// In place of the control loop: without it, barriers would wait for ever for a target that failed.
 fn go_on_alone(
     source: &Weak<VolumeHandle>,
-    mut news: UnboundedReceiver<VolumeNews>,
+    mut event: UnboundedReceiver<VolumeEvent>,
     lost: &OnceLock<String>,
 ) {
-    while let Some(news) = news.blocking_recv() {
-        if let (VolumeNews::PeerLost { reason }, Some(source)) = (news, source.upgrade()) {
+    while let Some(event) = event.blocking_recv() {
+        if let (VolumeEvent::PeerLost { reason }, Some(source)) = (event, source.upgrade()) {
             lost.get_or_init(|| reason);
             // It fails only if the source has ended too.
-            let _ =
-                ask(&source, VolumeRequest::Solo { generation: Generation { number: 2, ..FIRST } });
+            let _ = ask(
+                &source,
+                VolumeRequest::Standalone { generation: Generation { number: 2, ..FIRST } },
+            );
         }
     }
 }
@@ -118,16 +120,19 @@ fn go_on_alone(
 /// Has end 0 serve and end 1 follow. `news` are those of end 0.
 pub(super) fn get_in_sync(
     ask: impl Fn(usize, VolumeRequest) -> Result<()>,
-    news: &mut UnboundedReceiver<VolumeNews>,
+    event: &mut UnboundedReceiver<VolumeEvent>,
 ) -> Result<()> {
     let generation = FIRST;
     ask(0, VolumeRequest::Prepare)?;
     ask(0, VolumeRequest::Serve { generation, held: false })?;
     ask(0, VolumeRequest::Admit { peer: NodeId(1), full: false })?;
     ask(1, VolumeRequest::Prepare)?;
-    ask(1, VolumeRequest::Follow { source: NodeId(0), generation, keep_aside: None, full: false })?;
+    ask(
+        1,
+        VolumeRequest::Follow { source: NodeId(0), generation, quarantine_as: None, full: false },
+    )?;
     let end = Instant::now() + SYNC_LIMIT;
-    while !matches!(news.try_recv(), Ok(VolumeNews::CaughtUp { .. })) {
+    while !matches!(event.try_recv(), Ok(VolumeEvent::CaughtUp { .. })) {
         if Instant::now() > end {
             bail!("source and target do not get in sync");
         }

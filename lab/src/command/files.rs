@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use havre_sim::{
     command::{INCONCLUSIVE, INTERNAL, VIOLATED, usage, with_results},
     failure::FailedRun,
-    fuzz::ScenarioVerdict,
+    fuzz::ScenarioResult,
     results::{CaseSubject, RunResultArguments, RunResults, TestOutcome, shell_word},
     scenario::{Scenario, ScenarioError, files_below},
 };
@@ -100,7 +100,7 @@ impl ScenarioArguments {
                 }
                 let code =
                     print(name, &outcome, scenario.plan.setup.farm.is_some(), took.as_secs_f64());
-                self.note((name, scenario), &outcome, took, results);
+                self.note(name, scenario, &outcome, took, results);
                 code
             }
         };
@@ -112,18 +112,19 @@ impl ScenarioArguments {
 
     fn note(
         &self,
-        (name, scenario): (&str, &Scenario),
+        name: &str,
+        scenario: &Scenario,
         outcome: &ScenarioOutcome,
         took: Duration,
         results: &mut RunResults<'_>,
     ) {
         let subject = CaseSubject::File(name);
         match &outcome.verdict {
-            ScenarioVerdict::Passed => results.add(subject, took, TestOutcome::Passed),
-            ScenarioVerdict::Inconclusive(why) => {
+            ScenarioResult::Passed => results.add(subject, took, TestOutcome::Passed),
+            ScenarioResult::Inconclusive(why) => {
                 results.add(subject, took, TestOutcome::Skipped(why.clone()));
             }
-            ScenarioVerdict::Violated { violation, .. } => {
+            ScenarioResult::Violated { violation, .. } => {
                 let run = FailedRun {
                     scenario,
                     timeline: &outcome.timeline,
@@ -145,17 +146,17 @@ fn broken(error: &anyhow::Error) -> TestOutcome {
 
 fn print(name: &str, outcome: &ScenarioOutcome, farm: bool, took: f64) -> u8 {
     let code = match &outcome.verdict {
-        ScenarioVerdict::Passed => {
+        ScenarioResult::Passed => {
             let count = outcome.acknowledged;
             let what = if farm { "requests answered" } else { "records acknowledged" };
             println!("pass          {name} ({count} {what}, {took:.1} s)");
             0
         }
-        ScenarioVerdict::Inconclusive(why) => {
+        ScenarioResult::Inconclusive(why) => {
             println!("inconclusive  {name}: {why}");
             INCONCLUSIVE
         }
-        ScenarioVerdict::Violated { violation, .. } => {
+        ScenarioResult::Violated { violation, .. } => {
             let (property, at) = (violation.property, violation.at);
             println!("VIOLATED      {name}: {property} at {at}: {}", violation.text);
             VIOLATED

@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::PostgreSqlClient;
-use havre_core::{effect::ModuleOrder, status::State};
+use havre_core::{effect::ModuleCommand, status::State};
 
 use super::{PORT, workload::ApplicationConnector};
 use crate::machines::pair::LaboratoryPair;
@@ -108,9 +108,9 @@ impl PostgreSql {
         single.arg("--single").arg("-D").arg(&data).arg("postgres");
         single.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut single = single.spawn().context("postgres --single")?;
-        let mut order = single.stdin.take().context("no standard input")?;
-        order.write_all(b"CREATE TABLE records (record text PRIMARY KEY)\n")?;
-        drop(order);
+        let mut command = single.stdin.take().context("no standard input")?;
+        command.write_all(b"CREATE TABLE records (record text PRIMARY KEY)\n")?;
+        drop(command);
         if !single.wait()?.success() {
             bail!("postgres --single cannot make the table");
         }
@@ -137,7 +137,7 @@ impl PostgreSql {
             .context("the check of tables and indexes failed")?;
         let primary = pair.primary().context("exactly one node should be primary")?;
         for node in [1 - primary, primary] {
-            pair.order(node, ModuleOrder::Stop)?;
+            pair.command(node, ModuleCommand::Stop)?;
             pair.wait_for(node, State::Stop, STOP_LIMIT)?;
         }
         let mut sums = self.as_owner("pg_checksums");

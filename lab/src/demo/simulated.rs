@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use havre_sim::{
-    fuzz::{self, ScenarioVerdict},
+    fuzz::{self, ScenarioResult},
     report,
     run::{Engine, RunOptions},
     scenario::Scenario,
@@ -69,8 +69,8 @@ fn run(shown: &DemoScenario) -> Result<ExitCode> {
     std::panic::set_hook(Box::new(|_| {}));
     let verdict = fuzz::run_scenario(Engine::Direct, &scenario, BASE_SEED, shown.runs);
     let seed = match &verdict {
-        ScenarioVerdict::Violated { seed, .. } => *seed,
-        ScenarioVerdict::Passed | ScenarioVerdict::Inconclusive(_) => fuzz::sub_seed(BASE_SEED, 0),
+        ScenarioResult::Violated { seed, .. } => *seed,
+        ScenarioResult::Passed | ScenarioResult::Inconclusive(_) => fuzz::sub_seed(BASE_SEED, 0),
     };
     let options = RunOptions { record: true, ..RunOptions::default() };
     let report = fuzz::perform(Engine::Direct, &scenario.plan, seed, options);
@@ -80,15 +80,15 @@ fn run(shown: &DemoScenario) -> Result<ExitCode> {
     timeline.lines().filter(told).for_each(|line| println!("{line}"));
     say(&format!("that was the run of seed {seed}"));
     Ok(match verdict {
-        ScenarioVerdict::Passed => {
+        ScenarioResult::Passed => {
             say(&format!("PASSED: in {} runs {}", shown.runs, shown.passed));
             ExitCode::SUCCESS
         }
-        ScenarioVerdict::Violated { violation, .. } => {
+        ScenarioResult::Violated { violation, .. } => {
             say(&format!("FAILED: {}: {}", violation.property, violation.text));
             ExitCode::FAILURE
         }
-        ScenarioVerdict::Inconclusive(why) => {
+        ScenarioResult::Inconclusive(why) => {
             say(&format!("FAILED: the runs show nothing: {why}"));
             ExitCode::FAILURE
         }

@@ -121,7 +121,7 @@ impl Workload {
         let (end, counter) = (Arc::clone(&ending), Arc::clone(&count));
         let thread = thread::spawn(move || {
             place.move_in().expect("root may enter a namespace that it made");
-            write_on(&connect, (pause, last), &end, &counter)
+            write_on(&connect, pause, last, &end, &counter)
         });
         Self { ending, count, thread }
     }
@@ -162,7 +162,8 @@ pub fn to_ledger(address: SocketAddr) -> ApplicationConnector {
 
 fn write_on(
     connect: &ApplicationConnector,
-    (pause, last): (Duration, u64),
+    pause: Duration,
+    last: u64,
     ending: &AtomicBool,
     count: &AtomicU64,
 ) -> AcknowledgedRecords {
@@ -244,7 +245,7 @@ mod tests {
             assert!(tries.fetch_add(1, Ordering::Relaxed) < 10, "never enough: {limit:?}");
             Ok(Box::new(Slow { limit, ending: Arc::clone(&end) }))
         });
-        let seen = write_on(&connect, (Duration::ZERO, 0), &ending, &AtomicU64::new(0));
+        let seen = write_on(&connect, Duration::ZERO, 0, &ending, &AtomicU64::new(0));
         let acknowledged: Vec<u64> = seen.acknowledged.iter().map(|(record, _)| *record).collect();
         assert_eq!(acknowledged, [5], "100, 200, 400 and 800 ms were too short");
     }

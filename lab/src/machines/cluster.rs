@@ -15,12 +15,12 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{ModuleStatus, Phase, State},
 };
 use havre_linux::process::script;
 use havre_runtime::{
-    api::{NodeSnapshot, client::AdminClient, order::word_of},
+    api::{NodeSnapshot, client::AdminClient, command::word_of},
     network::cluster::{self, ClusterMembership},
     node::witness::disk,
     packages::ModuleFolders,
@@ -341,9 +341,9 @@ impl Cluster {
     ///
     /// # Errors
     /// The daemon refuses, or does not answer.
-    pub fn order(&self, number: usize, module: &str, order: ModuleOrder) -> Result<()> {
-        self.ask(number, async |client| client.give(module, order, None).await)
-            .with_context(|| format!("{} on {}", word_of(order), self.machine(number).name()))
+    pub fn command(&self, number: usize, module: &str, command: ModuleCommand) -> Result<()> {
+        self.ask(number, async |client| client.give(module, command, None).await)
+            .with_context(|| format!("{} on {}", word_of(command), self.machine(number).name()))
     }
 
     /// Asks the daemon of a node anything.

@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Result, bail};
 use havre_core::{
     config::module::RuleProtocol,
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     filter::{
         explain::{Explanation, PacketQuestion},
         hash::PacketSource,
@@ -234,7 +234,7 @@ impl LaboratoryFarm {
         }
         for node in 0..self.spec.nodes {
             self.cluster.wait_for(node, MODULE, &[State::Stop], START_LIMIT)?;
-            self.cluster.order(node, MODULE, ModuleOrder::Start)?;
+            self.cluster.command(node, MODULE, ModuleCommand::Start)?;
         }
         self.wait_shared(&(0..self.spec.nodes).collect::<Vec<_>>(), START_LIMIT)
     }

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use havre_core::{
     config::module::BarrierAcknowledgement,
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     event::EventKind,
     status::{ModuleStatus, State},
 };
@@ -204,11 +204,11 @@ impl LaboratoryPair {
         for number in [0, 1] {
             self.wait_for(number, State::Stop, START_LIMIT)?;
         }
-        self.bring_to(0, State::Alone, ModuleOrder::Prim { full_resync: false, force: false })?;
-        self.bring_to(1, State::Second, ModuleOrder::Second { full_resync: false })?;
+        self.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })?;
+        self.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })?;
         // Node 2 takes over if the machine is so busy that it hears nothing for a time-out.
         if self.wait_until_whole(START_LIMIT)? != 0 {
-            self.order(1, ModuleOrder::Swap)?;
+            self.command(1, ModuleCommand::Swap)?;
         }
         self.wait_for(0, State::Prim, START_LIMIT)
     }
@@ -218,20 +218,20 @@ impl LaboratoryPair {
     ///
     /// # Errors
     /// It does not get there in time.
-    pub fn bring_to(&self, number: usize, state: State, order: ModuleOrder) -> Result<()> {
+    pub fn bring_to(&self, number: usize, state: State, command: ModuleCommand) -> Result<()> {
         let begun = Instant::now();
         loop {
             if self.wait_for_one_of(number, &[State::Stop, state], START_LIMIT)? == state {
                 return Ok(());
             }
             // Refused while the other node is not heard yet, or if it has started by itself.
-            let ordered = self.order(number, order);
+            let commanded = self.command(number, command);
             let arrived = self.wait_for(number, state, Duration::from_secs(1));
             if arrived.is_ok() {
                 return Ok(());
             }
             if begun.elapsed() > START_LIMIT {
-                return ordered.and(arrived);
+                return commanded.and(arrived);
             }
         }
     }
@@ -245,8 +245,8 @@ impl LaboratoryPair {
     ///
     /// # Errors
     /// The daemon refuses, or does not answer.
-    pub fn order(&self, number: usize, order: ModuleOrder) -> Result<()> {
-        self.cluster.order(number, MODULE, order)
+    pub fn command(&self, number: usize, command: ModuleCommand) -> Result<()> {
+        self.cluster.command(number, MODULE, command)
     }
 
     /// Waits until the module on a node is in a state and ready (STOP: stopped).

@@ -73,7 +73,7 @@ fn index_of(netlink: &mut Netlink, name: &str) -> io::Result<u32> {
 pub(super) fn create_bridge(name: &str) -> io::Result<()> {
     let info = NetlinkBody::default().text(INFO_KIND, "bridge");
     let body = NetlinkBody::new(&link(0, 0, 0, 0)).text(LINK_NAME, name).nested(LINK_INFO, &info);
-    Netlink::open(NetlinkFamily::Route)?.order(NEW_LINK, CREATE | EXCLUSIVE, &body)
+    Netlink::open(NetlinkFamily::Route)?.command(NEW_LINK, CREATE | EXCLUSIVE, &body)
 }
 
 /// Makes a cable with one end here and the other in `namespace`.
@@ -85,7 +85,7 @@ pub(super) fn create_veth(here: &str, there: &str, namespace: &NetworkNamespace)
     let data = NetlinkBody::default().nested(VETH_PEER, &peer);
     let info = NetlinkBody::default().text(INFO_KIND, "veth").nested(INFO_DATA, &data);
     let body = NetlinkBody::new(&link(0, 0, 0, 0)).text(LINK_NAME, here).nested(LINK_INFO, &info);
-    Netlink::open(NetlinkFamily::Route)?.order(NEW_LINK, CREATE | EXCLUSIVE, &body)
+    Netlink::open(NetlinkFamily::Route)?.command(NEW_LINK, CREATE | EXCLUSIVE, &body)
 }
 
 pub(super) fn join_bridge(port: &str, bridge: &str) -> io::Result<()> {
@@ -94,7 +94,7 @@ pub(super) fn join_bridge(port: &str, bridge: &str) -> io::Result<()> {
     let index = index_of(&mut netlink, port)?;
     let body =
         NetlinkBody::new(&link(0, index, 0, 0)).attribute(LINK_MASTER, &master.to_ne_bytes());
-    netlink.order(NEW_LINK, 0, &body)
+    netlink.command(NEW_LINK, 0, &body)
 }
 
 /// Makes a port of a switch finish checksums before it sends, as a real card does. Virtual cables
@@ -121,13 +121,13 @@ fn set_offload(interface: &str, command: u32, value: u32) -> io::Result<()> {
         rustix::net::SocketType::DGRAM,
         None,
     )?;
-    let mut order = [command, value];
+    let mut command_line = [command, value];
     // SAFETY: `ifreq` consists of integers, arrays and pointers, for which zero is a value.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (place, byte) in request.ifr_name.iter_mut().zip(interface.bytes().take(15)) {
         *place = byte as libc::c_char;
     }
-    request.ifr_ifru.ifru_data = order.as_mut_ptr().cast();
+    request.ifr_ifru.ifru_data = command_line.as_mut_ptr().cast();
     // SAFETY: the request names an interface with a terminating zero and points to an order of
     // two words, and both live across the call.
     let done = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) };
@@ -145,7 +145,7 @@ pub(super) fn switch_off(name: &str) -> io::Result<()> {
 fn set_flags(name: &str, flags: u32) -> io::Result<()> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let index = index_of(&mut netlink, name)?;
-    netlink.order(NEW_LINK, 0, &NetlinkBody::new(&link(0, index, flags, UP)))
+    netlink.command(NEW_LINK, 0, &NetlinkBody::new(&link(0, index, flags, UP)))
 }
 
 pub(super) fn set_port_state(port: &str, state: PortState) -> io::Result<()> {
@@ -154,7 +154,7 @@ pub(super) fn set_port_state(port: &str, state: PortState) -> io::Result<()> {
     let info = NetlinkBody::default().attribute(PORT_STATE, &[state as u8]);
     let body = NetlinkBody::new(&link(libc::AF_BRIDGE, index, 0, 0))
         .nested(LINK_PROTOCOL_INFO | NESTED, &info);
-    match netlink.order(SET_LINK, 0, &body) {
+    match netlink.command(SET_LINK, 0, &body) {
         // A port that was unplugged is set to forwarding by the kernel when its link is up again.
         Err(error) if error.raw_os_error() == Some(libc::ENETDOWN) => Ok(()),
         other => other,
@@ -187,13 +187,13 @@ pub(super) fn misdirect(name: &str, addr: IpAddr) -> io::Result<()> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let index = index_of(&mut netlink, name)?;
     let body = neighbour(index, addr, PERMANENT).attribute(NEIGHBOUR_MAC, &NOBODY);
-    netlink.order(NEW_NEIGHBOUR, CREATE | REPLACE, &body)
+    netlink.command(NEW_NEIGHBOUR, CREATE | REPLACE, &body)
 }
 
 pub(super) fn forget_neighbour(name: &str, addr: IpAddr) -> io::Result<()> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let index = index_of(&mut netlink, name)?;
-    netlink.order(DELETE_NEIGHBOUR, 0, &neighbour(index, addr, 0))
+    netlink.command(DELETE_NEIGHBOUR, 0, &neighbour(index, addr, 0))
 }
 
 /// `struct ndmsg` and the neighbour's address.

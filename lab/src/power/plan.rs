@@ -175,7 +175,7 @@ mod tests {
         let plans: Vec<PowerCutPlan> = (1..=100).map(PowerCutPlan::new).collect();
         let words: BTreeSet<&str> = plans.iter().flat_map(PowerCutPlan::words).collect();
         assert_eq!(words.len(), 18, "{words:?}");
-        let orders: BTreeSet<String> = (plans.iter())
+        let commands: BTreeSet<String> = (plans.iter())
             .filter_map(|plan| {
                 let other = plan.other?;
                 let returns = other.returns_first.name();
@@ -184,7 +184,7 @@ mod tests {
                 Some(format!("{} {at_once} {taken_over} {returns}", plan.first.name()))
             })
             .collect();
-        assert_eq!(orders.len(), 2 * 3 * 2, "{orders:?}");
+        assert_eq!(commands.len(), 2 * 3 * 2, "{commands:?}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, anyhow};
-use havre_core::{effect::ModuleOrder, rng::Rng, status::State};
+use havre_core::{effect::ModuleCommand, rng::Rng, status::State};
 
 use super::{PairActivity, PairRole, PowerCutPlan};
 use crate::trial::{self, LIMIT, Trial, TrialError, TrialOutcome};
@@ -30,7 +30,7 @@ pub fn run(
 ) -> Result<TrialOutcome> {
     let disk = directory.join("disk");
     let pair =
-        trial::prepare(plan.ground, (directory, &disk), program, trial::NameChanges::Shuffled)?;
+        trial::prepare(plan.ground, directory, &disk, program, trial::NameChanges::Shuffled)?;
     pair.cluster.install()?;
     let mut trial = Trial::start(pair, &disk, tell)?;
     let played = play(plan, &mut trial);
@@ -48,9 +48,9 @@ const fn node_of(part: PairRole) -> usize {
 fn swap(trial: &Trial<'_>) -> Result<(), TrialError> {
     let begun = Instant::now();
     loop {
-        match trial.pair.order(0, ModuleOrder::Swap) {
+        match trial.pair.command(0, ModuleCommand::Swap) {
             Err(_) if begun.elapsed() < trial::LIMIT => thread::sleep(Duration::from_millis(50)),
-            ordered => return ordered.map_err(TrialError::Stuck),
+            commanded => return commanded.map_err(TrialError::Stuck),
         }
     }
 }

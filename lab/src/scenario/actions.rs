@@ -3,7 +3,7 @@
 use std::{fs, io::Write, time::Duration};
 
 use anyhow::Result;
-use havre_core::effect::ModuleOrder;
+use havre_core::effect::ModuleCommand;
 use havre_runtime::api::client::ClientError;
 use havre_sim::{
     disk::PowerCutResult,
@@ -65,7 +65,7 @@ impl ScenarioRun<'_> {
             DueAction::StartIfStopped(host) => {
                 let status = self.stage.status(host);
                 if status.is_some_and(|s| s.state == havre_core::status::State::Stop) {
-                    self.order(host, ModuleOrder::Start)?;
+                    self.command(host, ModuleCommand::Start)?;
                 } else if !self.settled {
                     // A stop may still be under way.
                     self.due.push((self.now() + STOPPED_LOOK, DueAction::StartIfStopped(host)));
@@ -141,15 +141,15 @@ impl ScenarioRun<'_> {
                 }
                 return Ok(HitCounter::Scripts(hosts, before));
             }
-            PlanAction::Order { who, order } => {
+            PlanAction::Command { who, command } => {
                 return self
-                    .each(*who, None, DueAction::Return, |run, host| run.order(host, *order));
+                    .each(*who, None, DueAction::Return, |run, host| run.command(host, *command));
             }
             PlanAction::Check { who, what, to } => {
-                return self.change_subject(index, *who, (what, *to));
+                return self.change_subject(index, *who, what, *to);
             }
             PlanAction::Ask { who, what } => return self.ask(*who, what),
-            PlanAction::OrderBy { who, order } => return self.order_by(*who, *order),
+            PlanAction::CommandBy { who, command } => return self.command_by(*who, *command),
             PlanAction::Write(who) => {
                 let hosts = self.hosts(*who, &[]);
                 for host in hosts.into_iter().filter(|host| HostId::DATA.contains(host)) {
@@ -230,20 +230,20 @@ impl ScenarioRun<'_> {
     }
 
     /// Gives an order; false if no daemon runs there that could receive it.
-    fn order(&mut self, host: HostId, order: ModuleOrder) -> Result<bool> {
+    fn command(&mut self, host: HostId, command: ModuleCommand) -> Result<bool> {
         let machine = self.stage.node(host);
         if !self.stage.cluster.runs(machine) || self.stage.is_frozen(host) {
             return Ok(false);
         }
-        self.fact(&Fact::Ordered(host, order));
-        let asked = self.stage.cluster.order(machine, self.stage.module, order);
+        self.fact(&Fact::Commanded(host, command));
+        let asked = self.stage.cluster.command(machine, self.stage.module, command);
         let refusal = asked.err().and_then(|error| match error.downcast::<ClientError>() {
             Ok(ClientError::Refused(reason)) => Some(reason),
             _ => None,
         });
         self.refused.insert(host, refusal.is_some());
         if let Some(reason) = refusal {
-            self.fact(&Fact::Refused(host, reason));
+            self.fact(&Fact::Refused(host, reason.to_string()));
         }
         Ok(true)
     }

@@ -13,8 +13,8 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use havre_core::effect::ModuleOrder;
-use havre_runtime::api::order::word_of;
+use havre_core::effect::ModuleCommand;
+use havre_runtime::api::command::word_of;
 use havre_sim::{
     fact::Fact,
     net::HostId,
@@ -57,7 +57,8 @@ impl ScenarioRun<'_> {
         &mut self,
         index: usize,
         who: Selector,
-        (what, to): (&str, CheckStep),
+        what: &str,
+        to: CheckStep,
     ) -> Result<HitCounter> {
         let subject = match self.subjects.watching.subjects.get(what) {
             Some(CheckerSubject::Nothing(why)) => {
@@ -80,8 +81,7 @@ impl ScenarioRun<'_> {
             if !self.stage.is_live(host) {
                 continue;
             }
-            let changed =
-                self.change(host, (what, &subject), to).with_context(|| what.to_owned())?;
+            let changed = self.change(host, what, &subject, to).with_context(|| what.to_owned())?;
             hits += u64::from(changed);
             if changed && to != CheckStep::Again {
                 self.fact(&Fact::Subject(host, what.to_owned(), to == CheckStep::Works));
@@ -96,7 +96,7 @@ impl ScenarioRun<'_> {
             let Some(subject) = self.subjects.watching.subjects.get(&what).cloned() else {
                 continue;
             };
-            self.change(host, (&what, &subject), CheckStep::Works)?;
+            self.change(host, &what, &subject, CheckStep::Works)?;
             self.fact(&Fact::Subject(host, what, true));
         }
         Ok(())
@@ -106,7 +106,8 @@ impl ScenarioRun<'_> {
     fn change(
         &mut self,
         host: HostId,
-        (what, subject): (&str, &CheckerSubject),
+        what: &str,
+        subject: &CheckerSubject,
         to: CheckStep,
     ) -> Result<bool> {
         if let Some(changed) = self.change_for_a_moment(host, subject, to)? {
@@ -123,7 +124,7 @@ impl ScenarioRun<'_> {
                 let node = self.stage.v4(host);
                 let number = self.stage.cluster.machine_named(TARGET).context("no target")?;
                 let machine = self.stage.cluster.lab().machine(number);
-                self.subjects.target.change(machine, what, node, (fails, &nodes))?;
+                self.subjects.target.change(machine, what, node, fails, &nodes)?;
             }
             CheckerSubject::Cable(network) => {
                 let (lab, machine) = (self.stage.cluster.lab(), self.stage.node(host));
@@ -142,8 +143,8 @@ impl ScenarioRun<'_> {
                 }
             }
             CheckerSubject::Neighbour(name) => {
-                let order = if fails { ModuleOrder::Stop } else { ModuleOrder::Start };
-                self.stage.cluster.order(self.stage.node(host), name, order)?;
+                let command = if fails { ModuleCommand::Stop } else { ModuleCommand::Start };
+                self.stage.cluster.command(self.stage.node(host), name, command)?;
             }
             // `change_for_a_moment` has dealt with all others.
             _ => {}
@@ -190,7 +191,7 @@ impl ScenarioRun<'_> {
                 Some(gone)
             }
             (CheckerSubject::Neighbour(name), CheckStep::Again) => {
-                self.stage.cluster.order(self.stage.node(host), name, ModuleOrder::Restart)?;
+                self.stage.cluster.command(self.stage.node(host), name, ModuleCommand::Restart)?;
                 Some(true)
             }
             (CheckerSubject::VirtualAddress, _) | (_, CheckStep::Again | CheckStep::Silent) => {
@@ -221,17 +222,21 @@ impl ScenarioRun<'_> {
                 vec![switch.word().to_owned(), position.into(), "-m".into(), module.into()]
             }
         };
-        self.command(who, &words)
+        self.run_havre(who, &words)
     }
 
     /// Gives an order in the name of an external detector.
-    pub(super) fn order_by(&mut self, who: Selector, order: ModuleOrder) -> Result<HitCounter> {
-        let words = [word_of(order), "-m", self.stage.module, "-i", "detector"];
-        self.command(who, &words.map(str::to_owned))
+    pub(super) fn command_by(
+        &mut self,
+        who: Selector,
+        command: ModuleCommand,
+    ) -> Result<HitCounter> {
+        let words = [word_of(command), "-m", self.stage.module, "-i", "detector"];
+        self.run_havre(who, &words.map(str::to_owned))
     }
 
     /// Gives a command on each selected node that is live; counts those that accept it.
-    fn command(&mut self, who: Selector, words: &[String]) -> Result<HitCounter> {
+    fn run_havre(&mut self, who: Selector, words: &[String]) -> Result<HitCounter> {
         let nodes = self.stage.nodes().to_vec();
         let mut hits = 0;
         for host in self.hosts(who, &[]).into_iter().filter(|host| nodes.contains(host)) {

@@ -7,6 +7,7 @@ use havre_core::status::{Phase, State};
 use havre_sim::{
     expect::{Condition, Property},
     net::HostId,
+    oracle::{Violation, ViolationSubject},
     plan::{PlanAction, Selector},
 };
 
@@ -156,13 +157,14 @@ impl ScenarioRun<'_> {
             _ => return true,
         };
         let line = plan.steps[index].line.map_or_else(String::new, |line| format!("line {line}: "));
-        let text = format!("{line}`{conditions}` {text}: {}", self.picture());
-        self.oracle.report(self.now(), property, text);
+        let text = format!("{line}`{conditions}` {text}: {}", self.cluster_status());
+        let subject = Some(ViolationSubject::Step(index));
+        self.oracle.report(Violation { at: self.now(), property, text, subject });
         true
     }
 
     /// The state of every node in words, for messages.
-    fn picture(&self) -> String {
+    fn cluster_status(&self) -> String {
         let words = |host: HostId| {
             let facts = format!(
                 "{}{}{}",

@@ -11,7 +11,7 @@ mod filters;
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::Result;
-use clients::{ClientNews, ScenarioClients};
+use clients::{ClientEvent, ScenarioClients};
 use filters::FilterObserver;
 use havre_core::{
     config::module::RuleFilter,
@@ -195,8 +195,8 @@ impl FarmObserver {
         }
         let mut facts: Vec<Fact> =
             self.filters.look(stage, holds)?.into_iter().map(Fact::Filtered).collect();
-        for news in self.clients.news() {
-            facts.extend(self.take(stage, news, now));
+        for event in self.clients.event() {
+            facts.extend(self.take(stage, event, now));
         }
         facts.extend(self.judge_breaks(now, HINDSIGHT));
         Ok(facts)
@@ -207,24 +207,24 @@ impl FarmObserver {
         stage.nodes().iter().copied().find(takes)
     }
 
-    fn take(&mut self, stage: &ScenarioCluster, news: ClientNews, now: SimTime) -> Option<Fact> {
-        match news {
-            ClientNews::Taken(client, node) => {
+    fn take(&mut self, stage: &ScenarioCluster, event: ClientEvent, now: SimTime) -> Option<Fact> {
+        match event {
+            ClientEvent::Taken(client, node) => {
                 let host = stage.nodes().iter().copied().find(|host| host.name() == node)?;
                 self.connections.insert(client, ClientConnection { host, since: now });
                 Some(Fact::Taken(client, vec![host]))
             }
-            ClientNews::Refused(client, from) => {
+            ClientEvent::Refused(client, from) => {
                 // The node whose filter accepts this bucket has no application. If no filter
                 // accepts it now, one did a moment ago; `C` stands for that node.
                 let by = self.taker(stage, bucket_of(from), None).unwrap_or(HostId::C);
                 Some(Fact::TurnedAway(client, by))
             }
-            ClientNews::Ended(client) => {
+            ClientEvent::Ended(client) => {
                 self.connections.remove(&client);
                 None
             }
-            ClientNews::Broken(client, from, how) => {
+            ClientEvent::Broken(client, from, how) => {
                 let connection = self.connections.remove(&client)?;
                 let bucket = bucket_of(from);
                 let by = self.taker(stage, bucket, Some(connection.host));

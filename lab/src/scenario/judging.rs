@@ -13,7 +13,7 @@ use havre_sim::{
     expect::{Occurrence, Property},
     fact::Fact,
     net::HostId,
-    oracle::ObservedCluster,
+    oracle::{ObservedCluster, Violation},
     plan::{RunPlan, Trigger},
     time::SimTime,
 };
@@ -57,11 +57,11 @@ pub(super) fn not_judged(plan: &RunPlan) -> Vec<Property> {
 
 /// The trigger that a fact of a real machine sets off.
 pub(super) fn trigger(fact: &Fact) -> Option<Trigger> {
-    let Fact::News(_, Event { kind, .. }) = fact else { return fact.trigger() };
+    let Fact::Event(_, Event { kind, .. }) = fact else { return fact.trigger() };
     Some(match kind {
         EventKind::ResyncStarted { target: true, .. } => Trigger::ResyncStarts,
         EventKind::ResyncEnded { target: true, .. } => Trigger::ResyncEnds,
-        EventKind::ReplicationLost { .. } => Trigger::Solo,
+        EventKind::ReplicationLost { .. } => Trigger::Standalone,
         EventKind::ScriptStarted { script } if script.starts_with("stop_prim") => {
             Trigger::StopScript
         }
@@ -71,10 +71,10 @@ pub(super) fn trigger(fact: &Fact) -> Option<Trigger> {
 
 /// The situation that a fact shows to have occurred, beyond those that the oracle notes.
 pub(super) fn seen(fact: &Fact) -> Option<Occurrence> {
-    let Fact::News(_, Event { kind, .. }) = fact else { return None };
+    let Fact::Event(_, Event { kind, .. }) = fact else { return None };
     match kind {
         EventKind::ResyncEnded { .. } => Some(Occurrence::Resync),
-        EventKind::ReplicationLost { .. } => Some(Occurrence::Solo),
+        EventKind::ReplicationLost { .. } => Some(Occurrence::Standalone),
         _ => None,
     }
 }
@@ -143,13 +143,13 @@ impl ScenarioRun<'_> {
         {
             let all = self.load.acknowledged();
             let text = format!("{} of {all} acknowledged records are lost: {lost:?}", lost.len());
-            self.oracle.report(now, Property::AckedSurvive, text);
+            self.oracle.report(Violation::new(now, Property::AckedSurvive, text));
         }
         if self.settled
             && judged.contains(&Property::CopiesEqual)
             && let Some(text) = copies_differ(&self.stage).or_else(|| self.stage.verify())
         {
-            self.oracle.report(now, Property::CopiesEqual, text);
+            self.oracle.report(Violation::new(now, Property::CopiesEqual, text));
         }
     }
 }

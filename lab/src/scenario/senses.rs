@@ -52,10 +52,10 @@ impl MachineObserver {
     pub(super) fn look(&mut self, stage: &mut ScenarioCluster) -> Result<Vec<Fact>> {
         let mut facts = Vec::new();
         let mut begun = Vec::new();
-        let mut news = Vec::new();
+        let mut event = Vec::new();
         for node in &mut self.nodes {
             node.notice(&mut facts, &mut begun)?;
-            news.extend(node.news()?);
+            event.extend(node.event()?);
         }
         if !begun.is_empty() {
             // On a busy machine this thread may stand still between two nodes: what was seen
@@ -67,7 +67,7 @@ impl MachineObserver {
             }
         }
         facts.append(&mut begun);
-        facts.append(&mut news);
+        facts.append(&mut event);
         // A machine without power holds nothing; its kernel is only a namespace that remains.
         facts.retain(|fact| match fact {
             Fact::AddressSet(host) | Fact::AppRuns(host) => {
@@ -143,7 +143,7 @@ impl NodeObserver {
     }
 
     /// Whole lines that were added to the log.
-    fn news(&mut self) -> io::Result<Vec<Fact>> {
+    fn event(&mut self) -> io::Result<Vec<Fact>> {
         let mut file = match File::open(&self.log) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -161,7 +161,7 @@ impl NodeObserver {
         let entries = bytes[..whole].split(|byte| *byte == b'\n');
         let events =
             entries.filter_map(|line| serde_json::from_slice::<LogEntry>(line).ok()?.event);
-        Ok(events.map(|event| Fact::News(self.host, event)).collect())
+        Ok(events.map(|event| Fact::Event(self.host, event)).collect())
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) fn impossible(setup: &ClusterSetup) -> Option<String> {
     if setup.disk != havre_sim::disk::DiskTiming::default() {
         demands.push("disks of a given speed");
     }
-    if setup.guard.reboot {
+    if setup.watchdog.reboot {
         demands.push("a reboot ordered by a daemon");
     }
     if setup.checks.checkers.len() > SUBJECTS_MAX {
@@ -99,11 +99,11 @@ impl ScenarioCluster {
         fs::create_dir_all(&data).with_context(|| data.display().to_string())?;
         let watching = match &setup.farm {
             Some(_) => CheckerSetup::default(),
-            None => CheckerSetup::new(setup, (program, PORT), scale),
+            None => CheckerSetup::new(setup, program, PORT, scale),
         };
         let (module, port) = match &setup.farm {
             Some(share) => (farm::module(setup, share, program, scale), farm::PORT),
-            None => (pair_module(setup, (&data, program), &watching, scale), PORT),
+            None => (pair_module(setup, &data, program, &watching, scale), PORT),
         };
         let name = if setup.farm.is_some() { farm::MODULE } else { MODULE };
         let networks = setup.nets.clamp(1, 2);
@@ -294,7 +294,8 @@ impl ScenarioCluster {
 /// The ledger of a pair.
 fn pair_module(
     setup: &ClusterSetup,
-    (data, program): (&Path, &Path),
+    data: &Path,
+    program: &Path,
     watching: &CheckerSetup,
     scale: f64,
 ) -> ModuleSpec {
@@ -342,7 +343,7 @@ fn userconfig(setup: &ClusterSetup, data: &Path, watching: &CheckerSetup, scale:
     let contract = contract_word(setup.contract);
     format!(
         "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"auto\" quorum=\"{policy}\" \
-         defaultprim=\"{primary}\" failover=\"{}\"{guard}>\
+         defaultprim=\"{primary}\" failover=\"{}\"{watchdog}>\
          <heart pulse=\"{}ms\" timeout=\"{}ms\">{heartbeats}</heart>\
          <vip><interface_list><interface check=\"off\"><real_interface>\
          <virtual_addr addr=\"{}\" where=\"one_side_alias\" check=\"off\"/></real_interface>\
@@ -355,7 +356,7 @@ fn userconfig(setup: &ClusterSetup, data: &Path, watching: &CheckerSetup, scale:
         millis(setup.timeout),
         ScenarioCluster::virtual_address(),
         data = data.display(),
-        guard = watching.service,
+        watchdog = watching.service,
         checkers = watching.elements,
     )
 }

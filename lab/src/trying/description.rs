@@ -45,7 +45,8 @@ pub(super) struct CaseDescription {
     pub(super) version: Option<String>,
     pub(super) processes: Vec<String>,
     /// Seconds for the service to come back.
-    pub(super) patience: Option<u16>,
+    #[serde(rename = "patience")]
+    pub(super) grace_period: Option<u16>,
     /// Faults that do not apply, and why.
     pub(super) skip: BTreeMap<StandardFault, String>,
     pub(super) values: BTreeMap<String, String>,

@@ -252,8 +252,8 @@ fn on_start_failure(site: &TriedSite<'_>) -> StartFailure {
 
 fn fail_start(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
     let (secondary, shared) = (1 - primary, site.servers.shared());
-    let order = shared.join(format!("{START_MUST_FAIL}{}", MACHINES[secondary]));
-    fs::write(&order, "")?;
+    let command = shared.join(format!("{START_MUST_FAIL}{}", MACHINES[secondary]));
+    fs::write(&command, "")?;
     site.havre(primary, "swap")?;
     let note = shared.join(START_HAS_FAILED);
     site.until("the other node does not try to start", |_| Ok(note.exists()))?;
@@ -264,7 +264,7 @@ fn fail_start(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
         Ok(serves && site.state(secondary) == Some(end))
     })?;
     site.is_served(NOT_BACK)?;
-    fs::remove_file(order)?;
+    fs::remove_file(command)?;
     fs::remove_file(note)?;
     if stops {
         site.havre(secondary, "start")?;

@@ -33,7 +33,7 @@ use crate::machines::{
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 /// As many as a farm misses by default before it elects a leader.
 const PULSES_PER_TIMEOUT: u32 = 20;
-const PATIENCE_S: u16 = 120;
+const WAIT_LIMIT_S: u16 = 120;
 const FIRST_VIRTUAL_HOST: u8 = 100;
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub(super) struct FittedModule {
     pub(super) processes: ProcessSelection,
     pub(super) client: ClientKind,
     pub(super) timeout: Duration,
-    pub(super) patience: Duration,
+    pub(super) grace_period: Duration,
 }
 
 impl FittedModule {
@@ -87,7 +87,7 @@ impl FittedModule {
         let data: Vec<PathBuf> = directories.map(|directory| directory.dir.clone()).collect();
         let usual = if data.is_empty() { ClientKind::Ask } else { ClientKind::Write };
         let (root, disk_bytes) = (arguments.root.clone(), arguments.disk << 30);
-        let patience = Duration::from_secs(case.patience.unwrap_or(PATIENCE_S).into());
+        let grace_period = Duration::from_secs(case.grace_period.unwrap_or(WAIT_LIMIT_S).into());
         Ok(Self {
             name: module.name.clone(),
             path: module.path.clone(),
@@ -95,7 +95,7 @@ impl FittedModule {
             processes: processes(case, &config)?,
             client: case.client.unwrap_or(usual),
             servers: ServerSpec { root, data, lans, disk_bytes },
-            patience: patience.mul_f64(arguments.scale),
+            grace_period: grace_period.mul_f64(arguments.scale),
             package,
             config,
             macros,
@@ -125,7 +125,7 @@ impl FittedModule {
 fn processes(case: &CaseDescription, config: &ModuleConfig) -> Result<ProcessSelection> {
     let mut names = case.processes.clone();
     if names.is_empty() {
-        let services = havre_runtime::system::guard::services_of(config);
+        let services = havre_runtime::system::watchdog::services_of(config);
         if !services.is_empty() {
             return Ok(ProcessSelection::OfServices(services));
         }
@@ -212,10 +212,10 @@ mod tests {
 
     #[test]
     fn addresses_of_a_site_become_those_of_the_laboratory_in_checkers_too() {
-        let text = |[one, two, router]: [&str; 3], card: &str| {
+        let text = |[one, two, router]: [&str; 3], nic: &str| {
             format!(
                 "<safe><macro name='IP' value='{one}'/><service><vip><interface_list>\
-                 <interface{card}><real_interface><virtual_addr addr='%IP%'/>\
+                 <interface{nic}><real_interface><virtual_addr addr='%IP%'/>\
                  <virtual_addr addr=\"{two}\"/></real_interface></interface></interface_list></vip>\
                  <check><tcp><to addr='{two}'/></tcp><tcp><to addr='127.0.0.1'/></tcp>\
                  <ping><to addr='{router}'/></ping></check></service></safe>"

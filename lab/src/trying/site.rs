@@ -87,10 +87,10 @@ impl<'m> TriedSite<'m> {
         self.havre(0, &format!("module install {SHARED}/.module"))?;
         self.havre(0, "module config")?;
         self.create_volumes()?;
-        let orders = if self.module.is_farm() { ["start", "start"] } else { ["prim", "second"] };
-        for (node, order) in NODES.into_iter().zip(orders) {
+        let commands = if self.module.is_farm() { ["start", "start"] } else { ["prim", "second"] };
+        for (node, command_line) in NODES.into_iter().zip(commands) {
             self.servers.flush(node)?;
-            self.havre(node, order)?;
+            self.havre(node, command_line)?;
         }
         self.until("the module does not start", |site| {
             let stopped = NODES.into_iter().any(|node| site.state(node) == Some(State::Stop));
@@ -147,7 +147,7 @@ impl<'m> TriedSite<'m> {
         let is_up = |name| all().any(|one| one.name == name && one.state == ResourceState::Up);
         let of_application =
             all().filter(|one| ["proc", "tcp", "custom"].contains(&one.name.class()));
-        if checks.iter().any(|node| node.guard.count > 0) {
+        if checks.iter().any(|node| node.restart_limit.count > 0) {
             let was_down = |one: &&ResourceStatus| {
                 one.history.iter().any(|change| change.state == ResourceState::Down)
             };
@@ -223,7 +223,7 @@ impl<'m> TriedSite<'m> {
         otherwise: &str,
         mut done: impl FnMut(&mut Self) -> Result<bool>,
     ) -> Result<()> {
-        let (begun, patience) = (Instant::now(), self.module.patience);
+        let (begun, grace_period) = (Instant::now(), self.module.grace_period);
         let mut remark_at = REMARK_PERIOD;
         loop {
             let is_done = done(self)?;
@@ -233,9 +233,9 @@ impl<'m> TriedSite<'m> {
             if is_done {
                 return Ok(());
             }
-            let seconds = patience.as_secs();
+            let seconds = grace_period.as_secs();
             ensure!(
-                begun.elapsed() < patience,
+                begun.elapsed() < grace_period,
                 "{otherwise} within {seconds} s\n{}",
                 self.situation()
             );
@@ -287,7 +287,7 @@ impl<'m> TriedSite<'m> {
     /// The acknowledged numbers that the application no longer has.
     pub(super) fn lost(&self) -> Result<Vec<u64>> {
         let record = self.record();
-        let seconds = self.module.patience.as_secs().to_string();
+        let seconds = self.module.grace_period.as_secs().to_string();
         let read = self.program(CLIENT_MACHINE, &["timeout", &seconds, &in_module(CLIENT), "read"]);
         let mut failure = anyhow!("no address");
         for address in self.module.addresses().repeat(3) {
@@ -302,7 +302,7 @@ impl<'m> TriedSite<'m> {
 
     /// What the module's services printed last on the first node.
     fn last_words(&self) -> String {
-        let services = havre_runtime::system::guard::services_of(&self.module.config);
+        let services = havre_runtime::system::watchdog::services_of(&self.module.config);
         let said = services.iter().map(|service| {
             let mut journal = self.servers.command(0, "journalctl");
             journal.args(["-q", "-n", "8", "-o", "cat", "-u", service]);

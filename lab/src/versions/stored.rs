@@ -29,7 +29,8 @@ const ACKNOWLEDGED: &str = "acknowledged";
 pub fn store(
     directory: &Path,
     program: &Path,
-    (other, archive): (&Path, &Path),
+    other: &Path,
+    archive: &Path,
     tell: &mut dyn FnMut(&str),
 ) -> Result<()> {
     let disk = Path::new(DISK);
@@ -74,7 +75,7 @@ pub fn open(
     tell: &mut dyn FnMut(&str),
 ) -> Result<TrialOutcome> {
     let disk = Path::new(DISK);
-    let mut pair = trial::prepare(GROUND, (directory, disk), program, trial::NameChanges::Plain)?;
+    let mut pair = trial::prepare(GROUND, directory, disk, program, trial::NameChanges::Plain)?;
     let folder = directory.join("stored");
     fs::create_dir(&folder)?;
     succeed(Command::new("tar").arg("-C").arg(&folder).arg("-xzf").arg(archive))?;

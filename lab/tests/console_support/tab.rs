@@ -173,7 +173,7 @@ impl Tab {
         for (width, dark, ending) in [(PHONE_WIDTH, true, "-phone"), (DESK_WIDTH, false, "")] {
             self.resize(width);
             self.eval(&format!("document.documentElement.classList.toggle('dark', {dark})"));
-            self.picture(&format!("{name}{ending}"));
+            self.cluster_status(&format!("{name}{ending}"));
             let needed = self.eval("document.documentElement.scrollWidth");
             assert_eq!(needed, width, "{name} scrolls sideways");
             assert_eq!(self.barriers(), json!([]), "{name}{ending}");
@@ -209,7 +209,7 @@ impl Tab {
         self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
-    fn picture(&self, name: &str) {
+    fn cluster_status(&self, name: &str) {
         let Some(folder) = std::env::var_os("HAVRE_PICTURES") else { return };
         self.eval("scrollTo(0, 0)");
         let taken = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));

@@ -17,7 +17,7 @@ use std::{
 use havre_core::{
     config::module::{InterfaceKind, RuleConfig, RuleFilter, RuleProtocol, VirtualMac},
     filter::{
-        FilterBucket, FilterGroup, FilterInterface, FilterMember, FilterNews, FilterRule,
+        FilterBucket, FilterEvent, FilterGroup, FilterInterface, FilterMember, FilterRule,
         FilterTable,
         hash::{PacketSource, bucket},
     },
@@ -30,7 +30,7 @@ use havre_linux::network::{
     interface::{self, InterfaceAddress},
     netlink::{Netlink, NetlinkFamily},
     vip::{SharedHolders, VipSettings, VirtualAddresses},
-    xdp::filters::{FilterNewsSink, PacketFilters},
+    xdp::filters::{FilterEventSink, PacketFilters},
 };
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -56,7 +56,7 @@ pub(crate) type BucketMap = dyn Fn(u8) -> (Option<u8>, u64);
 pub(crate) struct FilterNode {
     pub(crate) filters: Arc<PacketFilters>,
     pub(crate) addresses: VirtualAddresses,
-    pub(crate) news: Arc<Mutex<Vec<FilterNews>>>,
+    pub(crate) event: Arc<Mutex<Vec<FilterEvent>>>,
     pub(crate) state: PathBuf,
     serving: Arc<AtomicBool>,
 }
@@ -139,12 +139,12 @@ impl FilterFarm {
         let machine = self.lab.machine(usize::from(number));
         let state = machine.directory().join("state");
         std::fs::create_dir_all(&state).expect("a directory");
-        let news = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&news);
+        let event = Arc::new(Mutex::new(Vec::new()));
+        let heard = Arc::clone(&event);
         machine
             .enter(|| {
-                let tell = FilterNewsSink::new(move |_, news| {
-                    heard.lock().expect("never poisoned").push(news)
+                let tell = FilterEventSink::new(move |_, event| {
+                    heard.lock().expect("never poisoned").push(event)
                 });
                 let filters = Arc::new(PacketFilters::start(&state, tell)?);
                 let known = Arc::clone(&filters);
@@ -152,7 +152,7 @@ impl FilterFarm {
                 let addresses = VirtualAddresses::start(settings)?
                     .with_friends(SharedHolders::new(move |mac| known.is_friend(mac)));
                 let serving = Arc::new(AtomicBool::new(true));
-                Ok(FilterNode { filters, addresses, news, state: state.clone(), serving })
+                Ok(FilterNode { filters, addresses, event, state: state.clone(), serving })
             })
             .expect("the machine is on")
     }
@@ -256,8 +256,8 @@ impl FilterFarm {
         let mac = |number: u8| {
             let read = || interface::interfaces(&mut Netlink::open(NetlinkFamily::Route)?);
             let all = self.lab.machine(usize::from(number)).enter(read).expect("it is on");
-            let card = all.into_iter().find(|card| card.name == "net0").expect("its card");
-            card.mac.expect("an Ethernet card")
+            let nic = all.into_iter().find(|nic| nic.name == "net0").expect("its card");
+            nic.mac.expect("an Ethernet card")
         };
         let macs: Vec<_> = (0..NODES).map(mac).collect();
         let begun = Instant::now();
@@ -297,7 +297,7 @@ impl FilterFarm {
         let state = node.state.clone();
         node.filters = Arc::new(
             machine
-                .enter(|| PacketFilters::start(&state, FilterNewsSink::new(|_, _| ())))
+                .enter(|| PacketFilters::start(&state, FilterEventSink::new(|_, _| ())))
                 .expect("the machine is on"),
         );
     }

@@ -27,7 +27,7 @@ use havre_linux::{
         ServedFiles, TurnOutcome, mounted_at, unmount,
     },
     storage::{
-        holder::{self, HolderClient},
+        descriptor_store::{self, DescriptorStoreClient},
         volume::fs::root_handle,
     },
 };
@@ -54,16 +54,16 @@ pub(crate) fn temporary() -> tempfile::TempDir {
 #[test]
 #[ignore = "not a test: started by others"]
 fn helper_process() {
-    let Ok(order) = std::env::var(VARIABLE) else {
+    let Ok(command) = std::env::var(VARIABLE) else {
         println!("not a test: started by other tests");
         return;
     };
-    let words: Vec<&str> = order.split('\n').collect();
-    let [what, mode, directory, socket] = words[..] else { panic!("a broken order: {order}") };
+    let words: Vec<&str> = command.split('\n').collect();
+    let [what, mode, directory, socket] = words[..] else { panic!("a broken order: {command}") };
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .expect("Linux has it");
     match what {
-        "holder" => holder::run(Path::new(socket)).expect("the holder runs"),
+        "holder" => descriptor_store::run(Path::new(socket)).expect("the holder runs"),
         "supervise" => supervise(Path::new(directory), mode, Path::new(socket)),
         _ => serve(Path::new(directory), mode, socket),
     }
@@ -75,8 +75,8 @@ fn serve(directory: &Path, mode: &str, socket: &str) {
         if mode.contains("parallel") { DirectWrites::Parallel } else { DirectWrites::Serial };
     let options =
         MountOptions { direct, copy_range: mode == "copy", ..MountOptions::new(0, write) };
-    let client =
-        (!socket.is_empty()).then(|| HolderClient::connect(Path::new(socket)).expect("holder"));
+    let client = (!socket.is_empty())
+        .then(|| DescriptorStoreClient::connect(Path::new(socket)).expect("holder"));
     let held = client.as_ref().and_then(|client| client.fetch(directory).expect("fetch"));
     let mut session = match held {
         Some(held) => {
@@ -101,7 +101,7 @@ fn serve(directory: &Path, mode: &str, socket: &str) {
 
 /// Serves until `order` exists. Then begins to collect the cache, and answers everything but the
 /// writes, so that the collector waits until the server is killed.
-fn end_without_answering(session: &mut FuseSession, order: &Path) {
+fn end_without_answering(session: &mut FuseSession, command: &Path) {
     struct Silent<'a>(&'a Path);
     impl Interceptor for Silent<'_> {
         fn submit(&mut self, _: &mut ServedFiles, _: Operation) {
@@ -112,14 +112,14 @@ fn end_without_answering(session: &mut FuseSession, order: &Path) {
     }
     impl PendingWork for Silent<'_> {}
 
-    while !order.exists() && session.turn(&mut PassThrough) != TurnOutcome::Ended {
+    while !command.exists() && session.turn(&mut PassThrough) != TurnOutcome::Ended {
         thread::sleep(Duration::from_millis(1));
     }
     // The next server of this mount goes on as usual.
-    if fs::rename(order, order.with_extension("taken")).is_ok() {
+    if fs::rename(command, command.with_extension("taken")).is_ok() {
         let collector = session.end_writing();
         thread::spawn(move || collector.collect());
-        run(session, &mut Silent(&order.with_extension("taken")));
+        run(session, &mut Silent(&command.with_extension("taken")));
     }
 }
 
@@ -266,7 +266,7 @@ fn pid_file(socket: &Path) -> PathBuf {
 }
 
 fn helper(what: &str, mode: &str, directory: &Path, socket: Option<&Path>) -> Child {
-    let order = [
+    let command = [
         what,
         mode,
         directory.to_str().expect("test paths are text"),
@@ -274,7 +274,7 @@ fn helper(what: &str, mode: &str, directory: &Path, socket: Option<&Path>) -> Ch
     ];
     Command::new(std::env::current_exe().expect("this program has a path"))
         .args(["--ignored", "--exact", HELPER, "--nocapture", "--test-threads=1"])
-        .env(VARIABLE, order.join("\n"))
+        .env(VARIABLE, command.join("\n"))
         .spawn()
         .expect("this program can be started")
 }
@@ -283,7 +283,7 @@ fn helper(what: &str, mode: &str, directory: &Path, socket: Option<&Path>) -> Ch
 pub(crate) struct ServedDirectory {
     pub(crate) directory: PathBuf,
     server: Child,
-    holder: Option<(Child, PathBuf)>,
+    descriptor_store: Option<(Child, PathBuf)>,
     _calm: mpsc::Sender<()>,
 }
 
@@ -296,13 +296,13 @@ impl ServedDirectory {
 
     /// The same with a holder, whose socket is made at `socket`.
     pub(crate) fn start_held(directory: &Path, mode: &str, socket: &Path) -> Self {
-        let holder = helper("holder", mode, directory, Some(socket));
-        wait_for("the holder", || HolderClient::connect(socket).is_ok());
-        Self::begin(directory, mode, Some((holder, socket.to_owned())))
+        let descriptor_store = helper("holder", mode, directory, Some(socket));
+        wait_for("the holder", || DescriptorStoreClient::connect(socket).is_ok());
+        Self::begin(directory, mode, Some((descriptor_store, socket.to_owned())))
     }
 
-    fn begin(directory: &Path, mode: &str, holder: Option<(Child, PathBuf)>) -> Self {
-        let socket = holder.as_ref().map(|(_, socket)| socket.as_path());
+    fn begin(directory: &Path, mode: &str, descriptor_store: Option<(Child, PathBuf)>) -> Self {
+        let socket = descriptor_store.as_ref().map(|(_, socket)| socket.as_path());
         let what = if socket.is_some() { "supervise" } else { "serve" };
         let server = helper(what, mode, directory, socket);
         let (calm, alarm) = mpsc::channel();
@@ -313,13 +313,15 @@ impl ServedDirectory {
                 abort(&watched);
             }
         });
-        let served = Self { directory: directory.to_owned(), server, holder, _calm: calm };
+        let served =
+            Self { directory: directory.to_owned(), server, descriptor_store, _calm: calm };
         wait_for("the mount", || mounted_at(directory).is_ok_and(|found| found.is_some()));
         served
     }
 
     fn server_pid(&self) -> String {
-        let (_, socket) = self.holder.as_ref().expect("without a holder nothing survives");
+        let (_, socket) =
+            self.descriptor_store.as_ref().expect("without a holder nothing survives");
         let mut number = String::new();
         wait_for("a server", || {
             // Only a server that runs answers this.
@@ -349,7 +351,8 @@ impl ServedDirectory {
 
     /// Kills the server as a crash would; its supervisor starts it again.
     pub(crate) fn crash(&self) {
-        let (_, socket) = self.holder.as_ref().expect("without a holder nothing survives");
+        let (_, socket) =
+            self.descriptor_store.as_ref().expect("without a holder nothing survives");
         let number = fs::read_to_string(pid_file(socket)).expect("the supervisor wrote it");
         let pid = number.parse().ok().and_then(rustix::process::Pid::from_raw).expect("a number");
         rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("it runs");
@@ -363,8 +366,8 @@ impl Drop for ServedDirectory {
     fn drop(&mut self) {
         let mounted = mounted_at(&self.directory).ok().flatten();
         let _ = unmount(&self.directory);
-        if let Some((_, socket)) = &self.holder
-            && let Ok(client) = HolderClient::connect(socket)
+        if let Some((_, socket)) = &self.descriptor_store
+            && let Ok(client) = DescriptorStoreClient::connect(socket)
         {
             let _ = client.stop();
         }
@@ -379,9 +382,9 @@ impl Drop for ServedDirectory {
         }
         let _ = self.server.kill();
         let _ = self.server.wait();
-        if let Some((holder, _)) = &mut self.holder {
-            let _ = holder.kill();
-            let _ = holder.wait();
+        if let Some((descriptor_store, _)) = &mut self.descriptor_store {
+            let _ = descriptor_store.kill();
+            let _ = descriptor_store.wait();
         }
     }
 }

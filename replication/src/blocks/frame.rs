@@ -4,7 +4,7 @@
 //! u8, disk u8, length u32, offset u64, size and origin of the disk u64 (all LE), then data or
 //! digests.
 
-use havre_core::replication::{intent::MarkId, stream::ItemKey};
+use havre_core::replication::{intent::DirtyRegionId, stream::ItemKey};
 
 use super::{BlockGeometry, DiskExtent, DiskShape, ZERO_BYTES_MAX};
 
@@ -70,8 +70,8 @@ impl BlockStep {
     }
 }
 
-pub(super) fn key_of(mark: MarkId) -> ItemKey {
-    ItemKey(mark.0.to_le_bytes().to_vec())
+pub(super) fn key_of(dirty_region: DirtyRegionId) -> ItemKey {
+    ItemKey(dirty_region.0.to_le_bytes().to_vec())
 }
 
 /// Reads an item's key, or the set of pieces in an answer.

@@ -1,6 +1,6 @@
 //! How disks are divided into regions, which are dirty or not, and regions into compared pieces.
 
-use havre_core::replication::intent::{MarkId, MarkSet};
+use havre_core::replication::intent::{DirtyRegionId, DirtyRegionSet};
 
 use super::{BLOCK_BYTES, DiskExtent, TRANSFER_BYTES_MAX, buffer::is_zero};
 
@@ -60,14 +60,14 @@ impl BlockGeometry {
     }
 
     /// The region of the extent's first byte.
-    pub const fn mark_at(self, extent: DiskExtent) -> MarkId {
-        mark_of(extent.disk, extent.offset / self.region_bytes)
+    pub const fn mark_at(self, extent: DiskExtent) -> DirtyRegionId {
+        dirty_region_of(extent.disk, extent.offset / self.region_bytes)
     }
 
-    pub(super) fn marks(self, extent: DiskExtent) -> MarkSet {
+    pub(super) fn dirty_regions(self, extent: DiskExtent) -> DirtyRegionSet {
         let count = extent.end().div_ceil(self.region_bytes) - extent.offset / self.region_bytes;
         let first = self.mark_at(extent);
-        MarkSet::of(&[0, 1, 2].map(|next| MarkId(first.0 + next))[..count as usize])
+        DirtyRegionSet::of(&[0, 1, 2].map(|next| DirtyRegionId(first.0 + next))[..count as usize])
     }
 
     /// The pieces of `region` that `extent` touches.
@@ -78,13 +78,13 @@ impl BlockGeometry {
     }
 }
 
-pub const fn mark_of(disk: u8, region: u64) -> MarkId {
-    MarkId((disk as u64) << REGION_BITS | region)
+pub const fn dirty_region_of(disk: u8, region: u64) -> DirtyRegionId {
+    DirtyRegionId((disk as u64) << REGION_BITS | region)
 }
 
 /// The disk and the region of a mark.
-pub const fn place_of(mark: MarkId) -> (u8, u64) {
-    ((mark.0 >> REGION_BITS) as u8, mark.0 & ((1 << REGION_BITS) - 1))
+pub const fn place_of(dirty_region: DirtyRegionId) -> (u8, u64) {
+    ((dirty_region.0 >> REGION_BITS) as u8, dirty_region.0 & ((1 << REGION_BITS) - 1))
 }
 
 /// What is known of a module's disks without waiting for them.
@@ -95,7 +95,7 @@ pub trait BlockDisks {
     /// Whether the blocks are surely one hole.
     fn is_hole(&self, extent: DiskExtent) -> bool;
     /// The dirty regions, after the jobs that have ended.
-    fn marks(&self) -> Vec<MarkId>;
+    fn dirty_regions(&self) -> Vec<DirtyRegionId>;
 
     fn size(&self, disk: u8) -> u64 {
         self.shape(disk).map_or(0, |shape| shape.size)
@@ -106,8 +106,8 @@ pub trait BlockDisks {
     }
 
     /// What a mark covers: less than a region at the end of a disk.
-    fn extent_of(&self, mark: MarkId) -> DiskExtent {
-        let ((disk, region), bytes) = (place_of(mark), self.geometry().region_bytes);
+    fn extent_of(&self, dirty_region: DirtyRegionId) -> DiskExtent {
+        let ((disk, region), bytes) = (place_of(dirty_region), self.geometry().region_bytes);
         let offset = region * bytes;
         DiskExtent { disk, offset, len: (self.size(disk) - offset).min(bytes) as u32 }
     }

@@ -41,13 +41,13 @@ impl JobQueue {
 
     pub(super) fn push(&mut self, purpose: JobPurpose, work: DiskWork, buffer: BlockBuffer) {
         if matches!(work.changes(), ChangedPart::Blocks(_)) && std::mem::take(&mut self.is_paused) {
-            self.order(JobPurpose::Upkeep, DiskWork::RenewLabelsFirst);
+            self.command(JobPurpose::Upkeep, DiskWork::RenewLabelsFirst);
         }
         self.waiting.push_back(DiskJob { purpose, work, buffer, found: Vec::new() });
     }
 
     /// Adds a job that needs no buffer.
-    pub(super) fn order(&mut self, purpose: JobPurpose, work: DiskWork) {
+    pub(super) fn command(&mut self, purpose: JobPurpose, work: DiskWork) {
         self.push(purpose, work, BlockBuffer::default());
     }
 
@@ -66,7 +66,7 @@ impl JobQueue {
                 let is_changed = std::mem::take(&mut self.is_changed);
                 self.is_paused = !is_changed;
                 let work = if is_changed { DiskWork::RenewLabels } else { DiskWork::CheckLabels };
-                self.order(JobPurpose::Upkeep, work);
+                self.command(JobPurpose::Upkeep, work);
             }
         }
         let is_free =

@@ -8,8 +8,11 @@ use havre_core::{
     machine::{Machine as _, earliest},
     mutant::{self, Mutant},
     replication::{
-        intent::{BatchId, MarkId},
-        source::{ReplicationSource, RequestTicket, RequestVerdict, SourceInput, SourceOrder},
+        StoreFailure,
+        intent::{BatchId, DirtyRegionId},
+        source::{
+            ReplicationSource, RequestDisposition, RequestTicket, SourceCommand, SourceInput,
+        },
         stream::{ItemKey, StreamElement},
     },
     status::ResyncProgress,
@@ -19,14 +22,18 @@ use havre_core::{
 use self::{copying::RegionCopies, requests::TakenRequest};
 use super::{
     BlockDisks, BlockFault, BlockOperation, BlockRequest, DiskExtent, DiskFailure, DiskJob,
-    DiskWork, JobQueue, REQUESTS_MAX,
+    DiskWork, JobQueue, REQUESTS_MAX, dirty_region_of,
     frame::{key_of, number_in, numbers_in},
-    mark_of, place_of,
+    place_of,
     work::JobPurpose,
 };
-use crate::driver::{SourceDriver, SourceDriverState, SourceLink};
+use crate::{
+    ReplicationError,
+    driver::{SourceDriver, SourceDriverState, SourceLink},
+};
 
-const MALFORMED: &str = "the other node speaks of regions that no disk has";
+const MALFORMED: ReplicationError =
+    ReplicationError::Protocol("the other node speaks of regions that no disk has");
 
 /// What a server or the simulator supplies besides disks and link.
 pub trait BlockSourceHost: SourceLink {
@@ -36,7 +43,7 @@ pub trait BlockSourceHost: SourceLink {
     /// Answers the initiator.
     fn complete(&mut self, request: BlockRequest, result: Result<(), BlockFault>);
     /// Takes the target's answer to a question of a verification.
-    fn verified(&mut self, _: Instant, _body: &[u8]) -> Result<(), String> {
+    fn verified(&mut self, _: Instant, _body: &[u8]) -> Result<(), ReplicationError> {
         Ok(())
     }
     /// The question about a block that is [held](BlockSource::hold) now.
@@ -84,7 +91,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
 
     /// Has the host describe a block at a moment at which no write of it is under way.
     pub fn hold(&mut self, number: u64, block: DiskExtent) {
-        self.jobs.order(JobPurpose::Verify { number }, DiskWork::Hold(block));
+        self.jobs.command(JobPurpose::Verify { number }, DiskWork::Hold(block));
     }
 
     pub fn job_ended(&mut self, job: DiskJob, result: Result<(), DiskFailure>) {
@@ -93,9 +100,9 @@ impl<H: BlockSourceHost> BlockSource<H> {
         match job.purpose {
             JobPurpose::Apply(ticket) => self.applied(ticket, job.buffer, result),
             JobPurpose::Flush(ticket) => self.input(SourceInput::Flushed { ticket, ok }),
-            JobPurpose::Marks(batch) => {
-                let result = result.map_err(|failure| failure.text);
-                self.input(SourceInput::MarksPersisted { batch, result });
+            JobPurpose::DirtyRegions(batch) => {
+                let result = result.map_err(|failure| StoreFailure(failure.text));
+                self.input(SourceInput::DirtyRegionsPersisted { batch, result });
             }
             JobPurpose::Sync => self.input(SourceInput::Synced { ok }),
             JobPurpose::Copy { round } => self.copy_was_read(round, job, result),
@@ -128,31 +135,34 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
         self.now
     }
 
-    fn command(&mut self, op: OpId, order: SourceOrder) {
-        self.is_fenced &= !matches!(order, SourceOrder::Serve { .. });
-        self.is_fenced |= order == SourceOrder::Fence && !mutant::active(Mutant::FenceIgnored);
-        self.obey(op, order);
+    fn command(&mut self, op: OpId, command: SourceCommand) {
+        self.is_fenced &= !matches!(command, SourceCommand::Serve { .. });
+        self.is_fenced |= command == SourceCommand::Fence && !mutant::active(Mutant::FenceIgnored);
+        self.obey(op, command);
     }
 
-    fn key_of(&self, mark: MarkId) -> Option<ItemKey> {
-        Some(key_of(mark))
+    fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey> {
+        Some(key_of(dirty_region))
     }
 
     /// A region beyond the end stands for the last one: comparing that shows the other size.
-    fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String> {
+    fn dirty_regions_of_target(
+        &mut self,
+        items: &[ItemKey],
+    ) -> Result<Vec<DirtyRegionId>, ReplicationError> {
         let nearest = |item: &ItemKey| {
-            let (disk, region) = place_of(MarkId(number_in(&item.0)?));
-            Some(mark_of(disk, region.min(self.host.disks().regions(disk).checked_sub(1)?)))
+            let (disk, region) = place_of(DirtyRegionId(number_in(&item.0)?));
+            Some(dirty_region_of(disk, region.min(self.host.disks().regions(disk).checked_sub(1)?)))
         };
-        Ok(items.iter().map(nearest).collect::<Option<_>>().ok_or(MALFORMED)?)
+        items.iter().map(nearest).collect::<Option<_>>().ok_or(MALFORMED)
     }
 
-    fn persist_marks(&mut self, batch: BatchId, marks: Vec<MarkId>) {
-        self.jobs.order(JobPurpose::Marks(batch), DiskWork::Mark(marks));
+    fn persist_dirty_regions(&mut self, batch: BatchId, dirty_regions: Vec<DirtyRegionId>) {
+        self.jobs.command(JobPurpose::DirtyRegions(batch), DiskWork::Mark(dirty_regions));
     }
 
-    fn clear_marks(&mut self, marks: Vec<MarkId>) {
-        self.jobs.order(JobPurpose::Upkeep, DiskWork::Unmark(marks));
+    fn clear_dirty_regions(&mut self, dirty_regions: Vec<DirtyRegionId>) {
+        self.jobs.command(JobPurpose::Upkeep, DiskWork::Unmark(dirty_regions));
     }
 
     fn apply(&mut self, ticket: RequestTicket) {
@@ -168,26 +178,26 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
 
     fn flush(&mut self, ticket: RequestTicket) {
         let disk = self.request(ticket).extent.disk;
-        self.jobs.order(JobPurpose::Flush(ticket), DiskWork::Flush { disk });
+        self.jobs.command(JobPurpose::Flush(ticket), DiskWork::Flush { disk });
     }
 
     fn ship(&mut self, ticket: RequestTicket, seq: Seq, sync: bool) {
         self.ship_request(ticket, seq, sync);
     }
 
-    fn complete(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
+    fn complete(&mut self, ticket: RequestTicket, verdict: RequestDisposition) {
         self.complete_request(ticket, verdict);
     }
 
     fn sync_all(&mut self) {
-        self.jobs.order(JobPurpose::Sync, DiskWork::FlushAll);
+        self.jobs.command(JobPurpose::Sync, DiskWork::FlushAll);
     }
 
     fn enumerate(&mut self, restart: bool) {
         self.list_regions(restart);
     }
 
-    fn copy_item(&mut self, item: MarkId) {
+    fn copy_item(&mut self, item: DirtyRegionId) {
         self.copies.begin(self.host.disks().extent_of(item));
     }
 
@@ -195,12 +205,14 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
         self.ship_step(seq);
     }
 
-    fn step_answered(&mut self, item: &ItemKey, body: &[u8]) -> Result<(), String> {
-        let understood = match number_in(&item.0).map(MarkId) {
-            Some(MarkId::EVERYTHING) => numbers_in(body).and_then(|it| self.survey_answered(it)),
+    fn step_answered(&mut self, item: &ItemKey, body: &[u8]) -> Result<(), ReplicationError> {
+        let understood = match number_in(&item.0).map(DirtyRegionId) {
+            Some(DirtyRegionId::EVERYTHING) => {
+                numbers_in(body).and_then(|it| self.survey_answered(it))
+            }
             item => item.zip(number_in(body)).map(|(item, set)| self.copies.answered(item, set)),
         };
-        Ok(understood.ok_or(MALFORMED)?)
+        understood.ok_or(MALFORMED)
     }
 
     fn progress(&self, counted: ResyncProgress) -> ResyncProgress {
@@ -215,7 +227,7 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
         self.copies.forget();
     }
 
-    fn verified(&mut self, body: &[u8]) -> Result<(), String> {
+    fn verified(&mut self, body: &[u8]) -> Result<(), ReplicationError> {
         self.host.verified(self.now, body)
     }
 }

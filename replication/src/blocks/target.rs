@@ -5,11 +5,12 @@
 use std::collections::VecDeque;
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     ids::Seq,
     machine::{Machine as _, earliest},
     replication::{
-        intent::MarkId,
+        StoreFailure,
+        intent::DirtyRegionId,
         stream::{ItemKey, StreamElement, ToSource, ToTarget},
         target::{ReplicationTarget, TargetInput},
     },
@@ -23,7 +24,10 @@ use super::{
     place_of,
     work::JobPurpose,
 };
-use crate::driver::{TargetDriver, TargetDriverState, TargetLink};
+use crate::{
+    ReplicationError,
+    driver::{TargetDriver, TargetDriverState, TargetLink},
+};
 
 /// Elements that may have ended behind one that has not.
 const UNREPORTED_MAX: usize = 1024;
@@ -32,11 +36,11 @@ const UNREPORTED_MAX: usize = 1024;
 pub trait BlockTargetHost: TargetLink {
     fn disks(&self) -> &impl BlockDisks;
     /// From now on the dirty regions in the images are the source's, and not this node's own.
-    fn marks_handed_over(&mut self) {}
+    fn dirty_regions_handed_over(&mut self) {}
     fn caught_up(&mut self);
     /// Takes a question of a verification. `Some`: it is answered by
     /// [`answer_held`](Self::answer_held), when no write of that block is under way.
-    fn verify(&mut self, _: Seq, _body: &[u8]) -> Result<Option<DiskExtent>, String> {
+    fn verify(&mut self, _: Seq, _body: &[u8]) -> Result<Option<DiskExtent>, ReplicationError> {
         Ok(None)
     }
     fn answer_held(&mut self, _: Seq) {}
@@ -51,7 +55,7 @@ pub struct BlockTarget<H> {
     state: TargetDriverState,
     buffers: Vec<BlockBuffer>,
     /// Elements in their order, each with its result once it has one.
-    unreported: VecDeque<(Seq, Option<Result<(), String>>)>,
+    unreported: VecDeque<(Seq, Option<Result<(), StoreFailure>>)>,
 }
 
 impl<H: BlockTargetHost> BlockTarget<H> {
@@ -81,7 +85,7 @@ impl<H: BlockTargetHost> BlockTarget<H> {
     }
 
     /// Takes a message of the source. After an error, the host drops the connection.
-    pub fn take(&mut self, message: ToTarget, payload: &[u8]) -> Result<(), String> {
+    pub fn take(&mut self, message: ToTarget, payload: &[u8]) -> Result<(), ReplicationError> {
         let ToTarget::Element { seq, element } = message else {
             self.input(TargetInput::Message(message));
             return Ok(());
@@ -89,7 +93,9 @@ impl<H: BlockTargetHost> BlockTarget<H> {
         let work = match element {
             StreamElement::Change { .. } | StreamElement::Item { .. } => {
                 let work = self.unpack(payload);
-                Some(work.ok_or("the primary sends something else than blocks of these disks")?)
+                Some(work.ok_or(ReplicationError::Protocol(
+                    "the primary sends something else than blocks of these disks",
+                ))?)
             }
             _ => None,
         };
@@ -104,7 +110,7 @@ impl<H: BlockTargetHost> BlockTarget<H> {
             && let Some(block) = self.host.verify(seq, &body)?
         {
             *self.result_of(seq) = None;
-            self.jobs.order(JobPurpose::Element(seq), DiskWork::Hold(block));
+            self.jobs.command(JobPurpose::Element(seq), DiskWork::Hold(block));
         }
         Ok(())
     }
@@ -127,14 +133,14 @@ impl<H: BlockTargetHost> BlockTarget<H> {
         Some(work)
     }
 
-    fn result_of(&mut self, seq: Seq) -> &mut Option<Result<(), String>> {
+    fn result_of(&mut self, seq: Seq) -> &mut Option<Result<(), StoreFailure>> {
         let index = self.unreported.partition_point(|(other, _)| *other < seq);
         &mut self.unreported[index].1
     }
 
     pub fn job_ended(&mut self, job: DiskJob, result: Result<(), DiskFailure>) {
         self.jobs.ended(&job.work);
-        match (job.purpose, result.map_err(|failure| failure.text)) {
+        match (job.purpose, result.map_err(|failure| StoreFailure(failure.text))) {
             // No write of that block begins before the host asks for the next job.
             (JobPurpose::Element(seq), result) if matches!(job.work, DiskWork::Hold(_)) => {
                 self.host.answer_held(seq);
@@ -148,26 +154,27 @@ impl<H: BlockTargetHost> BlockTarget<H> {
                 *self.result_of(seq) = Some(result);
             }
             (JobPurpose::Sync, result) => self.input(TargetInput::Synced { ok: result.is_ok() }),
-            (_, Err(error)) => self.input(TargetInput::Spoiled { error }),
+            (_, Err(error)) => self.input(TargetInput::Spoiled { error: error.to_string() }),
             (_, Ok(())) => {}
         }
     }
 
     fn answer_to(&self, job: &DiskJob) -> Option<ToSource> {
         let geometry = self.host.disks().geometry();
-        let (mark, body) = match job.work {
+        let (dirty_region, body) = match job.work {
             DiskWork::Digest { region, .. } => {
                 let (own, others) = job.buffer.split_at(geometry.digests_bytes());
                 let pairs = own.chunks(DIGEST_BYTES).zip(others.chunks(DIGEST_BYTES)).zip(0..);
                 let differing = pairs.map(|((own, other), piece)| u64::from(own != other) << piece);
                 (geometry.mark_at(region), differing.sum::<u64>().to_le_bytes().to_vec())
             }
-            DiskWork::Survey { .. } => {
-                (MarkId::EVERYTHING, job.found.iter().flat_map(|it| it.to_le_bytes()).collect())
-            }
+            DiskWork::Survey { .. } => (
+                DirtyRegionId::EVERYTHING,
+                job.found.iter().flat_map(|it| it.to_le_bytes()).collect(),
+            ),
             _ => return None,
         };
-        Some(ToSource::Answer { item: key_of(mark), body })
+        Some(ToSource::Answer { item: key_of(dirty_region), body })
     }
 
     /// Tells the machine of the elements that have ended in their turn. Returns whether any had.
@@ -182,10 +189,10 @@ impl<H: BlockTargetHost> BlockTarget<H> {
     }
 
     /// Leaves out regions beyond this copy's end. A larger disk begins with a new resync.
-    fn marks_of(&self, items: &[ItemKey]) -> Vec<MarkId> {
-        let marks = items.iter().filter_map(|item| number_in(&item.0)).map(MarkId);
+    fn dirty_regions_of(&self, items: &[ItemKey]) -> Vec<DirtyRegionId> {
+        let dirty_regions = items.iter().filter_map(|item| number_in(&item.0)).map(DirtyRegionId);
         let is_here = |(disk, region)| region < self.host.disks().regions(disk);
-        marks.filter(|mark| is_here(place_of(*mark))).collect()
+        dirty_regions.filter(|dirty_region| is_here(place_of(*dirty_region))).collect()
     }
 }
 
@@ -203,33 +210,34 @@ impl<H: BlockTargetHost> TargetDriver for BlockTarget<H> {
     }
 
     fn begin_stream(&mut self) {
-        let marks = self.host.disks().marks();
-        let everything = marks.contains(&MarkId::EVERYTHING);
-        self.send_marks(
-            marks.into_iter().filter(|_| !everything).map(key_of).collect(),
+        let dirty_regions = self.host.disks().dirty_regions();
+        let everything = dirty_regions.contains(&DirtyRegionId::EVERYTHING);
+        self.send_dirty_regions(
+            dirty_regions.into_iter().filter(|_| !everything).map(key_of).collect(),
             everything,
         );
     }
 
-    fn forget_marks(&mut self) {
-        self.host.marks_handed_over();
-        self.jobs.order(JobPurpose::Upkeep, DiskWork::Unmark(self.host.disks().marks()));
+    fn forget_dirty_regions(&mut self) {
+        self.host.dirty_regions_handed_over();
+        self.jobs.command(JobPurpose::Upkeep, DiskWork::Unmark(self.host.disks().dirty_regions()));
     }
 
     fn mark(&mut self, items: &[ItemKey]) {
-        self.jobs.order(JobPurpose::Upkeep, DiskWork::MarkFirst(self.marks_of(items)));
+        self.jobs
+            .command(JobPurpose::Upkeep, DiskWork::LogIntentFirst(self.dirty_regions_of(items)));
     }
 
     fn unmark(&mut self, items: &[ItemKey]) {
-        self.jobs.order(JobPurpose::Upkeep, DiskWork::Unmark(self.marks_of(items)));
+        self.jobs.command(JobPurpose::Upkeep, DiskWork::Unmark(self.dirty_regions_of(items)));
     }
 
     fn sync_all(&mut self) {
-        self.jobs.order(JobPurpose::Sync, DiskWork::FlushAll);
+        self.jobs.command(JobPurpose::Sync, DiskWork::FlushAll);
     }
 
-    fn observe(&mut self, event: &VolumeNews) {
-        if let VolumeNews::CaughtUp { .. } = event {
+    fn observe(&mut self, event: &VolumeEvent) {
+        if let VolumeEvent::CaughtUp { .. } = event {
             self.host.caught_up();
         }
     }

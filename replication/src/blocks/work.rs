@@ -3,7 +3,7 @@
 use havre_core::{
     ids::Seq,
     replication::{
-        intent::{BatchId, MarkId},
+        intent::{BatchId, DirtyRegionId},
         source::RequestTicket,
     },
 };
@@ -23,7 +23,7 @@ pub struct DiskJob {
 pub(super) enum JobPurpose {
     Apply(RequestTicket),
     Flush(RequestTicket),
-    Marks(BatchId),
+    DirtyRegions(BatchId),
     Sync,
     Copy {
         round: u64,
@@ -75,10 +75,10 @@ pub enum DiskWork {
         region: DiskExtent,
         shape: Option<DiskShape>,
     },
-    Mark(Vec<MarkId>),
+    Mark(Vec<DirtyRegionId>),
     /// The same, and later writes wait for it.
-    MarkFirst(Vec<MarkId>),
-    Unmark(Vec<MarkId>),
+    LogIntentFirst(Vec<DirtyRegionId>),
+    Unmark(Vec<DirtyRegionId>),
     RenewLabels,
     /// The same, and later writes wait for it.
     RenewLabelsFirst,
@@ -90,9 +90,9 @@ pub enum DiskWork {
 pub(super) enum ChangedPart {
     Nothing,
     Blocks(DiskExtent),
-    Marks,
+    DirtyRegions,
     /// Marks that later changes of blocks wait for.
-    MarksBeforeBlocks,
+    DirtyRegionsBeforeBlocks,
     Labels,
     /// Labels that later changes of blocks wait for.
     LabelsBeforeBlocks,
@@ -102,8 +102,8 @@ impl ChangedPart {
     /// Whether a job that changes `other` must wait for an earlier one that changes this.
     pub(super) fn meets(self, other: Self) -> bool {
         match (self, other) {
-            (Self::MarksBeforeBlocks, Self::Blocks(_) | Self::Marks)
-            | (Self::Marks, Self::MarksBeforeBlocks)
+            (Self::DirtyRegionsBeforeBlocks, Self::Blocks(_) | Self::DirtyRegions)
+            | (Self::DirtyRegions, Self::DirtyRegionsBeforeBlocks)
             | (Self::LabelsBeforeBlocks, Self::Blocks(_) | Self::Labels)
             | (Self::Labels, Self::LabelsBeforeBlocks) => true,
             (Self::Blocks(one), Self::Blocks(other)) => one.overlaps(other),
@@ -118,8 +118,8 @@ impl DiskWork {
             Self::Write(extent) | Self::Zero(extent) | Self::Hold(extent) => {
                 ChangedPart::Blocks(*extent)
             }
-            Self::Mark(_) | Self::Unmark(_) => ChangedPart::Marks,
-            Self::MarkFirst(_) => ChangedPart::MarksBeforeBlocks,
+            Self::Mark(_) | Self::Unmark(_) => ChangedPart::DirtyRegions,
+            Self::LogIntentFirst(_) => ChangedPart::DirtyRegionsBeforeBlocks,
             Self::RenewLabels | Self::CheckLabels => ChangedPart::Labels,
             Self::RenewLabelsFirst => ChangedPart::LabelsBeforeBlocks,
             _ => ChangedPart::Nothing,
@@ -129,7 +129,7 @@ impl DiskWork {
     /// Whether it is still done when the role has ended: regions that a clean end has cleared need
     /// not be compared at the next start.
     pub fn outlives_role(&self) -> bool {
-        self.changes() == ChangedPart::Marks
+        self.changes() == ChangedPart::DirtyRegions
     }
 
     /// Whether it takes a moment on a fast disk, and needs no scratch buffer.

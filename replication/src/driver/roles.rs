@@ -10,9 +10,9 @@
 use std::collections::VecDeque;
 
 use havre_core::{
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
     ids::OpId,
-    replication::{source::SourceOrder, target::TargetOrder},
+    replication::{source::SourceCommand, target::TargetCommand},
 };
 
 use super::{SourceDriver, TargetDriver};
@@ -58,17 +58,19 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
     /// Returns whether the role's machine has taken the command.
     fn pass_on(&mut self, op: OpId, request: &VolumeRequest) -> bool {
         use DataPathRole::{Source, Target};
-        use VolumeRequest::{Admit, Close, Serve, Settle, Solo};
+        use VolumeRequest::{Admit, Close, Serve, Settle, Standalone};
         match (request, &mut self.role) {
             (&Serve { generation, held }, Source(source)) => {
-                source.command(op, SourceOrder::Serve { generation, held });
+                source.command(op, SourceCommand::Serve { generation, held });
             }
-            (&Admit { full, .. }, Source(it)) => it.command(op, SourceOrder::Admit { full }),
-            (&Solo { generation }, Source(it)) => it.command(op, SourceOrder::Solo(generation)),
-            (&Close { clean }, Source(it)) => it.command(op, SourceOrder::Close { clean }),
-            (Serve { .. }, Target(target)) => target.command(op, TargetOrder::Serve),
-            (Settle, Target(target)) => target.command(op, TargetOrder::Settle),
-            (Close { .. }, Target(target)) => target.command(op, TargetOrder::Close),
+            (&Admit { full, .. }, Source(it)) => it.command(op, SourceCommand::Admit { full }),
+            (&Standalone { generation }, Source(it)) => {
+                it.command(op, SourceCommand::Standalone(generation))
+            }
+            (&Close { clean }, Source(it)) => it.command(op, SourceCommand::Close { clean }),
+            (Serve { .. }, Target(target)) => target.command(op, TargetCommand::Serve),
+            (Settle, Target(target)) => target.command(op, TargetCommand::Settle),
+            (Close { .. }, Target(target)) => target.command(op, TargetCommand::Close),
             _ => return false,
         }
         true
@@ -86,7 +88,7 @@ pub trait DataPathDriver {
     /// leaves it alone (`Close`). `None`: [`role_changed`](Self::role_changed) follows.
     fn change_role(&mut self, request: &VolumeRequest) -> Option<Outcome>;
     fn answer(&mut self, asker: Self::Asker, outcome: Outcome);
-    fn report(&mut self, event: VolumeNews);
+    fn report(&mut self, event: VolumeEvent);
 
     /// Takes a command of the control loop. A probe of a disk is not for the driver.
     fn command(&mut self, request: VolumeRequest, asker: Self::Asker) {
@@ -94,7 +96,7 @@ pub trait DataPathDriver {
         let op = roles.next_op();
         let outcome = match (request, &mut roles.role) {
             (VolumeRequest::Fence, DataPathRole::Source(source)) => {
-                source.command(op, SourceOrder::Fence);
+                source.command(op, SourceCommand::Fence);
                 Outcome::Done
             }
             (VolumeRequest::Probe(_), DataPathRole::Source(source)) => {
@@ -141,7 +143,7 @@ pub trait DataPathDriver {
         roles.running = Some(RunningCommand { op, request: request.clone(), asker, outcome });
         let ended = match request {
             _ if is_passed_on => None,
-            VolumeRequest::Admit { .. } | VolumeRequest::Solo { .. } => {
+            VolumeRequest::Admit { .. } | VolumeRequest::Standalone { .. } => {
                 Some(Outcome::Failed("this node is not the primary".into()))
             }
             // Nothing was received that is not durable.

@@ -1,15 +1,15 @@
 //! Carries out the actions of the source's machine, and tells it what the target says.
 
 use havre_core::{
-    effect::{Outcome, VolumeNews},
+    effect::{Outcome, VolumeEvent},
     ids::{OpId, Seq},
     machine::{Machine as _, Out},
     mutant::{self, Mutant},
     replication::{
-        intent::{BatchId, MarkId},
+        intent::{BatchId, DirtyRegionId},
         source::{
-            PeerInput, ReplicationSource, RequestTicket, RequestVerdict, SourceAction, SourceInput,
-            SourceOrder,
+            PeerInput, ReplicationSource, RequestDisposition, RequestTicket, SourceAction,
+            SourceCommand, SourceInput,
         },
         stream::{ItemKey, ToSource, ToTarget, in_messages},
     },
@@ -18,11 +18,12 @@ use havre_core::{
 };
 
 use super::RoleReports;
+use crate::ReplicationError;
 
 /// The connection to the target, and the elements that the target has not received.
 pub trait SourceLink {
     /// Lets the target connect.
-    fn listen(&mut self) -> Result<(), String>;
+    fn listen(&mut self) -> Result<(), ReplicationError>;
     /// Sends a message if the target is connected. An element is also kept.
     fn send(&mut self, message: &ToTarget);
     /// Sends the kept elements after this one again.
@@ -56,23 +57,26 @@ pub trait SourceDriver {
     fn now(&self) -> Instant;
 
     /// The name of a dirty region in the stream.
-    fn key_of(&self, mark: MarkId) -> Option<ItemKey>;
+    fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey>;
     /// The target's dirty regions, by the names that they have here.
-    fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String>;
-    fn persist_marks(&mut self, batch: BatchId, marks: Vec<MarkId>);
-    fn clear_marks(&mut self, marks: Vec<MarkId>);
+    fn dirty_regions_of_target(
+        &mut self,
+        items: &[ItemKey],
+    ) -> Result<Vec<DirtyRegionId>, ReplicationError>;
+    fn persist_dirty_regions(&mut self, batch: BatchId, dirty_regions: Vec<DirtyRegionId>);
+    fn clear_dirty_regions(&mut self, dirty_regions: Vec<DirtyRegionId>);
 
     fn apply(&mut self, ticket: RequestTicket);
     fn flush(&mut self, ticket: RequestTicket);
     fn ship(&mut self, ticket: RequestTicket, seq: Seq, sync: bool);
-    fn complete(&mut self, ticket: RequestTicket, verdict: RequestVerdict);
+    fn complete(&mut self, ticket: RequestTicket, verdict: RequestDisposition);
     fn sync_all(&mut self);
 
     fn enumerate(&mut self, restart: bool);
-    fn copy_item(&mut self, item: MarkId);
+    fn copy_item(&mut self, item: DirtyRegionId);
     fn ship_item(&mut self, seq: Seq);
     /// Takes the target's answer to a step of the resync.
-    fn step_answered(&mut self, item: &ItemKey, body: &[u8]) -> Result<(), String>;
+    fn step_answered(&mut self, item: &ItemKey, body: &[u8]) -> Result<(), ReplicationError>;
     /// Adds what the machine does not know to its count.
     fn progress(&self, counted: ResyncProgress) -> ResyncProgress;
     /// The stream is given up, and with it a resync that is under way.
@@ -81,25 +85,27 @@ pub trait SourceDriver {
     fn caught_up(&mut self);
 
     /// Takes the target's answer to a question of a verification.
-    fn verified(&mut self, body: &[u8]) -> Result<(), String>;
+    fn verified(&mut self, body: &[u8]) -> Result<(), ReplicationError>;
     /// The target asks how large the copy is, before it lets its own be replaced.
-    fn sizes_wanted(&mut self) -> Result<(), String> {
-        Err("the other node asks for the sizes of directories, and there are none".into())
+    fn sizes_wanted(&mut self) -> Result<(), ReplicationError> {
+        Err(ReplicationError::Protocol(
+            "the other node asks for the sizes of directories, and there are none",
+        ))
     }
 
     /// Takes a command of the control loop. A store that prepares some of them ends with
     /// [`obey`](Self::obey).
-    fn command(&mut self, op: OpId, order: SourceOrder) {
-        self.obey(op, order);
+    fn command(&mut self, op: OpId, command: SourceCommand) {
+        self.obey(op, command);
     }
 
-    fn obey(&mut self, op: OpId, order: SourceOrder) {
-        if let SourceOrder::Admit { .. } = order
+    fn obey(&mut self, op: OpId, command: SourceCommand) {
+        if let SourceCommand::Admit { .. } = command
             && let Err(error) = self.link().listen()
         {
-            return self.state().reports.finished.push((op, Outcome::Failed(error)));
+            return self.state().reports.finished.push((op, Outcome::Failed(error.to_string())));
         }
-        self.input(SourceInput::Order { op, order });
+        self.input(SourceInput::Command { op, command });
     }
 
     /// Tells the machine something. [`run`](Self::run) must follow, unless that is the caller.
@@ -116,7 +122,7 @@ pub trait SourceDriver {
         self.run();
     }
 
-    fn event(&mut self, event: VolumeNews) {
+    fn event(&mut self, event: VolumeEvent) {
         self.state().reports.events.push(event);
     }
 
@@ -158,7 +164,7 @@ pub trait SourceDriver {
         if mutant::active(Mutant::FileResumesAfterGap) {
             return self.lose_peer(reason);
         }
-        self.tell(SourceInput::Marked { marks: Vec::new(), reason });
+        self.tell(SourceInput::Marked { dirty_regions: Vec::new(), reason });
         self.link().disconnect();
     }
 
@@ -167,7 +173,7 @@ pub trait SourceDriver {
         match translate(self, message) {
             Ok(Some(input)) => self.tell(SourceInput::Peer(input)),
             Ok(None) => {}
-            Err(reason) => self.lose_peer(reason),
+            Err(reason) => self.lose_peer(reason.to_string()),
         }
         self.run();
     }
@@ -176,22 +182,22 @@ pub trait SourceDriver {
 fn translate<D: SourceDriver + ?Sized>(
     driver: &mut D,
     message: ToSource,
-) -> Result<Option<PeerInput>, String> {
+) -> Result<Option<PeerInput>, ReplicationError> {
     match message {
         ToSource::Hello(hello) => Ok(Some(PeerInput::Connected(hello))),
-        ToSource::Marks { items, everything, last } => {
-            let mut marks = driver.marks_of_target(&items)?;
-            marks.extend(everything.then_some(MarkId::EVERYTHING));
-            Ok(Some(PeerInput::Marks { marks, last }))
+        ToSource::DirtyRegions { items, everything, last } => {
+            let mut dirty_regions = driver.dirty_regions_of_target(&items)?;
+            dirty_regions.extend(everything.then_some(DirtyRegionId::EVERYTHING));
+            Ok(Some(PeerInput::DirtyRegions { dirty_regions, last }))
         }
         ToSource::Ack { received, durable } => Ok(Some(PeerInput::Ack { received, durable })),
         ToSource::Answer { item, body } => driver.step_answered(&item, &body).map(|()| None),
         ToSource::Verified(body) => driver.verified(&body).map(|()| None),
         ToSource::SizesWanted => driver.sizes_wanted().map(|()| None),
         ToSource::Failed { reason } => {
-            let reason = format!("the other node says: {reason}");
-            driver.event(VolumeNews::Trouble { reason: reason.clone() });
-            Err(reason)
+            let error = ReplicationError::Peer(reason);
+            driver.event(VolumeEvent::Trouble { reason: error.to_string() });
+            Err(error)
         }
     }
 }
@@ -199,14 +205,16 @@ fn translate<D: SourceDriver + ?Sized>(
 #[inline]
 fn act<D: SourceDriver + ?Sized>(driver: &mut D, action: SourceAction) {
     match action {
-        SourceAction::PersistMarks { batch, marks } => {
-            tell_marks(driver, &marks, false);
-            driver.persist_marks(batch, marks);
+        SourceAction::PersistDirtyRegions { batch, dirty_regions } => {
+            tell_dirty_regions(driver, &dirty_regions, false);
+            driver.persist_dirty_regions(batch, dirty_regions);
         }
-        SourceAction::TellMarks { marks } => tell_marks(driver, &marks, false),
-        SourceAction::ClearMarks { marks } => {
-            tell_marks(driver, &marks, true);
-            driver.clear_marks(marks);
+        SourceAction::TellDirtyRegions { dirty_regions } => {
+            tell_dirty_regions(driver, &dirty_regions, false)
+        }
+        SourceAction::ClearDirtyRegions { dirty_regions } => {
+            tell_dirty_regions(driver, &dirty_regions, true);
+            driver.clear_dirty_regions(dirty_regions);
         }
         SourceAction::Apply { ticket } => driver.apply(ticket),
         SourceAction::Flush { ticket } => driver.flush(ticket),
@@ -228,10 +236,10 @@ fn act<D: SourceDriver + ?Sized>(driver: &mut D, action: SourceAction) {
         SourceAction::CopyItem { item } => driver.copy_item(item),
         SourceAction::Enumerate { restart } => driver.enumerate(restart),
         SourceAction::Disconnect => driver.link().disconnect(),
-        SourceAction::News(mut event) => {
+        SourceAction::Event(mut event) => {
             match &mut event {
-                VolumeNews::CaughtUp { .. } => driver.caught_up(),
-                VolumeNews::Progress(progress) => *progress = driver.progress(*progress),
+                VolumeEvent::CaughtUp { .. } => driver.caught_up(),
+                VolumeEvent::Progress(progress) => *progress = driver.progress(*progress),
                 _ => {}
             }
             driver.event(event);
@@ -242,10 +250,15 @@ fn act<D: SourceDriver + ?Sized>(driver: &mut D, action: SourceAction) {
     }
 }
 
-fn tell_marks<D: SourceDriver + ?Sized>(driver: &mut D, marks: &[MarkId], cleared: bool) {
-    if !driver.state().machine.tells_marks() {
+fn tell_dirty_regions<D: SourceDriver + ?Sized>(
+    driver: &mut D,
+    dirty_regions: &[DirtyRegionId],
+    cleared: bool,
+) {
+    if !driver.state().machine.tells_dirty_regions() {
         return;
     }
-    let items = in_messages(marks.iter().filter_map(|mark| driver.key_of(*mark)));
+    let items =
+        in_messages(dirty_regions.iter().filter_map(|dirty_region| driver.key_of(*dirty_region)));
     items.into_iter().for_each(|items| driver.link().send(&ToTarget::Marked { items, cleared }));
 }

@@ -1,22 +1,23 @@
 //! Carries out the actions of the target's machine.
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     ids::{OpId, Seq},
     machine::{Machine as _, Out},
     replication::{
         stream::{ItemKey, StreamElement, ToSource, in_messages},
-        target::{ReplicationTarget, TargetAction, TargetInput, TargetOrder},
+        target::{ReplicationTarget, TargetAction, TargetCommand, TargetInput},
     },
     time::Instant,
 };
 
 use super::RoleReports;
+use crate::ReplicationError;
 
 /// The connection to the source.
 pub trait TargetLink {
     /// Begins to connect; the machine is told when that has succeeded.
-    fn connect(&mut self, now: Instant) -> Result<(), String>;
+    fn connect(&mut self, now: Instant) -> Result<(), ReplicationError>;
     /// Sends a message if the source is connected.
     fn send(&mut self, message: &ToSource);
     /// Closes the connection after what was sent on it.
@@ -48,17 +49,17 @@ pub trait TargetDriver {
     fn link(&mut self) -> &mut impl TargetLink;
     fn now(&self) -> Instant;
 
-    /// A resync begins. The store calls [`send_marks`](Self::send_marks), at once or later.
+    /// A resync begins. The store calls [`send_dirty_regions`](Self::send_dirty_regions), at once or later.
     fn begin_stream(&mut self);
-    fn forget_marks(&mut self);
+    fn forget_dirty_regions(&mut self);
     fn mark(&mut self, items: &[ItemKey]);
     fn unmark(&mut self, items: &[ItemKey]);
     fn sync_all(&mut self);
     /// Shows the store an event before the control loop gets it.
-    fn observe(&mut self, _: &VolumeNews) {}
+    fn observe(&mut self, _: &VolumeEvent) {}
 
-    fn command(&mut self, op: OpId, order: TargetOrder) {
-        self.input(TargetInput::Order { op, order });
+    fn command(&mut self, op: OpId, command: TargetCommand) {
+        self.input(TargetInput::Command { op, command });
     }
 
     /// Tells the machine something. [`run`](Self::run) must follow, unless that is the caller.
@@ -75,7 +76,7 @@ pub trait TargetDriver {
         self.run();
     }
 
-    fn event(&mut self, event: VolumeNews) {
+    fn event(&mut self, event: VolumeEvent) {
         self.state().reports.events.push(event);
     }
 
@@ -92,11 +93,11 @@ pub trait TargetDriver {
     }
 
     /// Tells the source where this copy may differ.
-    fn send_marks(&mut self, items: Vec<ItemKey>, everything: bool) {
+    fn send_dirty_regions(&mut self, items: Vec<ItemKey>, everything: bool) {
         for items in in_messages(items) {
-            self.link().send(&ToSource::Marks { items, everything: false, last: false });
+            self.link().send(&ToSource::DirtyRegions { items, everything: false, last: false });
         }
-        self.link().send(&ToSource::Marks { items: Vec::new(), everything, last: true });
+        self.link().send(&ToSource::DirtyRegions { items: Vec::new(), everything, last: true });
     }
 
     /// Carries out every action, and those that follow from them.
@@ -119,7 +120,7 @@ fn act<D: TargetDriver + ?Sized>(driver: &mut D, action: TargetAction) {
         TargetAction::Connect => {
             let now = driver.now();
             if let Err(reason) = driver.link().connect(now) {
-                driver.tell(TargetInput::Disconnected { reason });
+                driver.tell(TargetInput::Disconnected { reason: reason.to_string() });
             }
         }
         TargetAction::Disconnect => {
@@ -127,13 +128,13 @@ fn act<D: TargetDriver + ?Sized>(driver: &mut D, action: TargetAction) {
             driver.link().disconnect(now);
         }
         TargetAction::Send(message) => driver.link().send(&message),
-        TargetAction::SendMarks => driver.begin_stream(),
-        TargetAction::ForgetMarks => driver.forget_marks(),
+        TargetAction::SendDirtyRegions => driver.begin_stream(),
+        TargetAction::ForgetDirtyRegions => driver.forget_dirty_regions(),
         TargetAction::Mark(items) => driver.mark(&items),
         TargetAction::Unmark(items) => driver.unmark(&items),
         TargetAction::Apply { .. } => driver.state().is_wanted = true,
         TargetAction::SyncAll => driver.sync_all(),
-        TargetAction::News(event) => {
+        TargetAction::Event(event) => {
             driver.observe(&event);
             driver.event(event);
         }

@@ -15,7 +15,7 @@ use std::{
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        item::MarkedItem,
+        item::DirtyItem,
         record::{
             AccessRights, AttributeTarget, FileId, Location, NodeKind, RenameMode, ReplicatedChange,
         },
@@ -24,10 +24,13 @@ use havre_core::{
 
 use super::{
     directories::ReplicatedDirectories,
-    dirty_set::{DirtySet, OwnMark},
+    dirty_set::{DirtySet, OwnDirtyRegion},
     removal,
 };
-use crate::fs::{EntryOf, FileHandle, Handle, ITSELF, InodeKind, NewEntry, OpenFor, found};
+use crate::{
+    ReplicationError,
+    fs::{EntryOf, FileHandle, Handle, ITSELF, InodeKind, NewEntry, OpenFor, found},
+};
 
 mod attributes;
 
@@ -97,12 +100,12 @@ impl ChangeApplier {
 
     /// Marks the directories that have stayed because they hold excluded files. If this node
     /// becomes primary, its secondary must get them again.
-    pub fn mark_leftovers(&mut self, dirty: &mut DirtySet) -> Result<(), String> {
+    pub fn mark_leftovers(&mut self, dirty: &mut DirtySet) -> Result<(), ReplicationError> {
         if self.leftovers.is_empty() {
             return Ok(());
         }
-        let trees = self.leftovers.drain(..).map(|directory| MarkedItem::Tree { directory });
-        dirty.persist_own(trees, OwnMark::Leftover)
+        let trees = self.leftovers.drain(..).map(|directory| DirtyItem::Tree { directory });
+        dirty.persist_own(trees, OwnDirtyRegion::Leftover)
     }
 
     /// Performs one change; `payload` are the bytes of a write.

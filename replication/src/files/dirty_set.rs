@@ -2,7 +2,7 @@
 //! write-intent log.
 //!
 //! The source's machine knows dirty regions as numbers, called marks; here they stand for
-//! [`MarkedItem`]s. Clearing is lazy: a mark that is cleared here and not yet in the log costs a
+//! [`DirtyItem`]s. Clearing is lazy: a mark that is cleared here and not yet in the log costs a
 //! comparison after a crash, nothing else. When even a snapshot does not fit, the log holds one
 //! record that stands for everything.
 //!
@@ -19,13 +19,14 @@ use std::{
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        intent::MarkId,
-        item::{MarkedItem, ResyncStep},
+        intent::DirtyRegionId,
+        item::{DirtyItem, ResyncStep},
         record::Location,
     },
 };
 
 use super::intent_log::{AppendError, IntentLog, LoadedIntentLog};
+use crate::ReplicationError;
 
 /// Hints kept at most; without them renamed directories are copied.
 const HINTS_MAX: usize = 1_024;
@@ -49,7 +50,7 @@ pub type ReplicationScope = [u8; 16];
 
 /// Why a secondary has set a mark itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum OwnMark {
+pub enum OwnDirtyRegion {
     /// The resync copies more than the primary's marks promise. It lasts until the resync ends.
     Resync,
     /// A directory has stayed because it holds excluded files. It lasts until the next resync.
@@ -60,13 +61,13 @@ pub enum OwnMark {
 #[derive(Debug)]
 pub struct DirtySet {
     log: IntentLog,
-    ids: HashMap<MarkedItem, MarkId>,
-    items: HashMap<MarkId, MarkedItem>,
+    ids: HashMap<DirtyItem, DirtyRegionId>,
+    items: HashMap<DirtyRegionId, DirtyItem>,
     /// Marks in the log, except those that are cleared here and would come back after a crash.
-    marked: BTreeMap<MarkId, ()>,
+    marked: BTreeMap<DirtyRegionId, ()>,
     everything: bool,
     /// Marks that a secondary has set for its own reasons, so that its primary cannot clear them.
-    own: HashMap<MarkId, OwnMark>,
+    own: HashMap<DirtyRegionId, OwnDirtyRegion>,
     hints: Vec<ResyncStep>,
     hints_logged: usize,
     /// What the marks were made for; `None`: the log does not say.
@@ -104,7 +105,7 @@ impl DirtySet {
         for record in &records {
             match record.split_first() {
                 Some((&TAG_EVERYTHING, [])) => table.everything = true,
-                Some((&TAG_ITEM, bytes)) => match MarkedItem::decode(bytes) {
+                Some((&TAG_ITEM, bytes)) => match DirtyItem::decode(bytes) {
                     Ok(item) => {
                         let id = table.id(item);
                         table.marked.insert(id, ());
@@ -133,7 +134,7 @@ impl DirtySet {
     }
 
     /// Says what is replicated. If the marks were made for something else, everything is marked.
-    pub fn set_scope(&mut self, scope: ReplicationScope) -> Result<(), String> {
+    pub fn set_scope(&mut self, scope: ReplicationScope) -> Result<(), ReplicationError> {
         match self.scope.replace(scope) {
             Some(known) if known == scope => return Ok(()),
             Some(_) => {
@@ -157,7 +158,7 @@ impl DirtySet {
     }
 
     /// Notes durably that the change of scope has been dealt with.
-    pub fn forget_rescoping(&mut self) -> Result<(), String> {
+    pub fn forget_rescoping(&mut self) -> Result<(), ReplicationError> {
         if std::mem::take(&mut self.is_rescoped) { self.rewrite() } else { Ok(()) }
     }
 
@@ -167,91 +168,96 @@ impl DirtySet {
     }
 
     /// Writes that down together with every mark; `None`: there is nothing to search for.
-    pub fn set_known(&mut self, known: Option<Vec<u8>>) -> Result<(), String> {
+    pub fn set_known(&mut self, known: Option<Vec<u8>>) -> Result<(), ReplicationError> {
         self.known = known;
         self.rewrite()
     }
 
-    /// Every mark in the log, [`MarkId::EVERYTHING`] among them if the whole copy is marked.
-    pub fn marks(&self) -> Vec<MarkId> {
-        let everything = self.everything.then_some(MarkId::EVERYTHING);
+    /// Every mark in the log, [`DirtyRegionId::EVERYTHING`] among them if the whole copy is marked.
+    pub fn dirty_regions(&self) -> Vec<DirtyRegionId> {
+        let everything = self.everything.then_some(DirtyRegionId::EVERYTHING);
         self.marked.keys().copied().chain(everything).collect()
     }
 
     /// The number that stands for `item`, a new one if it has none.
-    pub fn id(&mut self, item: MarkedItem) -> MarkId {
+    pub fn id(&mut self, item: DirtyItem) -> DirtyRegionId {
         if let Some(id) = self.ids.get(&item) {
             return *id;
         }
-        let id = MarkId(self.next);
+        let id = DirtyRegionId(self.next);
         self.next += 1;
         self.items.insert(id, item.clone());
         self.ids.insert(item, id);
         id
     }
 
-    pub fn item(&self, id: MarkId) -> Option<&MarkedItem> {
+    pub fn item(&self, id: DirtyRegionId) -> Option<&DirtyItem> {
         self.items.get(&id)
     }
 
     /// Whether `item` is marked durably.
-    pub fn is_marked(&self, item: &MarkedItem) -> bool {
+    pub fn is_dirty(&self, item: &DirtyItem) -> bool {
         self.ids.get(item).is_some_and(|id| self.marked.contains_key(id))
     }
 
     /// Whether `item` is marked or about to be.
-    pub fn knows(&self, item: &MarkedItem) -> bool {
+    pub fn knows(&self, item: &DirtyItem) -> bool {
         self.ids.contains_key(item)
     }
 
     /// Every item that is marked or about to be.
-    pub fn items(&self) -> impl Iterator<Item = &MarkedItem> {
+    pub fn items(&self) -> impl Iterator<Item = &DirtyItem> {
         self.ids.keys()
     }
 
     /// Whether a durable mark covers all that is at or below a place.
     pub(super) fn covers(&self, place: &Location) -> bool {
         let mut places = successors(Some(place.clone()), |at| Some(at.split()?.0));
-        self.everything || places.any(|directory| self.is_marked(&MarkedItem::Tree { directory }))
+        self.everything || places.any(|directory| self.is_dirty(&DirtyItem::Tree { directory }))
     }
 
     /// Makes marks of the secondary's own durable.
     pub fn persist_own(
         &mut self,
-        items: impl IntoIterator<Item = MarkedItem>,
-        why: OwnMark,
-    ) -> Result<(), String> {
-        let needed = |item: &MarkedItem| why == OwnMark::Leftover || !self.covers(item.place());
-        let items: Vec<MarkedItem> = items.into_iter().filter(needed).collect();
-        let marks: Vec<MarkId> = items.into_iter().map(|item| self.id(item)).collect();
-        for mark in &marks {
-            let known = self.own.entry(*mark).or_insert(why);
+        items: impl IntoIterator<Item = DirtyItem>,
+        why: OwnDirtyRegion,
+    ) -> Result<(), ReplicationError> {
+        let needed =
+            |item: &DirtyItem| why == OwnDirtyRegion::Leftover || !self.covers(item.place());
+        let items: Vec<DirtyItem> = items.into_iter().filter(needed).collect();
+        let dirty_regions: Vec<DirtyRegionId> =
+            items.into_iter().map(|item| self.id(item)).collect();
+        for dirty_region in &dirty_regions {
+            let known = self.own.entry(*dirty_region).or_insert(why);
             *known = why.max(*known);
         }
-        let is_new = |mark| !self.marked.contains_key(mark);
-        if marks.iter().any(is_new) { self.persist(&marks) } else { Ok(()) }
+        let is_new = |dirty_region| !self.marked.contains_key(dirty_region);
+        if dirty_regions.iter().any(is_new) { self.persist(&dirty_regions) } else { Ok(()) }
     }
 
     /// Makes marks of the primary durable on the secondary.
-    pub fn persist_told(&mut self, marks: &[MarkId]) -> Result<(), String> {
-        for mark in marks {
-            if self.own.get(mark) == Some(&OwnMark::Resync) {
-                self.own.remove(mark);
+    pub fn persist_told(
+        &mut self,
+        dirty_regions: &[DirtyRegionId],
+    ) -> Result<(), ReplicationError> {
+        for dirty_region in dirty_regions {
+            if self.own.get(dirty_region) == Some(&OwnDirtyRegion::Resync) {
+                self.own.remove(dirty_region);
             }
         }
-        self.persist(marks)
+        self.persist(dirty_regions)
     }
 
     /// The primary has cleared these marks.
-    pub fn clear_told(&mut self, marks: &[MarkId]) {
-        let told = marks.iter().filter(|mark| !self.own.contains_key(mark));
+    pub fn clear_told(&mut self, dirty_regions: &[DirtyRegionId]) {
+        let told = dirty_regions.iter().filter(|dirty_region| !self.own.contains_key(dirty_region));
         self.clear_now(&told.copied().collect::<Vec<_>>());
     }
 
     /// The resync has ended, and all that it has copied is durable.
     pub fn resync_ended(&mut self) {
-        let ended = self.own.iter().filter(|(_, why)| **why == OwnMark::Resync);
-        self.clear_now(&ended.map(|(mark, _)| *mark).collect::<Vec<_>>());
+        let ended = self.own.iter().filter(|(_, why)| **why == OwnDirtyRegion::Resync);
+        self.clear_now(&ended.map(|(dirty_region, _)| *dirty_region).collect::<Vec<_>>());
     }
 
     /// Whether the whole copy is marked.
@@ -274,10 +280,10 @@ impl DirtySet {
     /// Makes marks durable.
     ///
     /// Fails if the log cannot be written; then nothing may change that is not marked already.
-    pub fn persist(&mut self, marks: &[MarkId]) -> Result<(), String> {
-        let everything = marks.contains(&MarkId::EVERYTHING);
-        let mut records = Vec::with_capacity(marks.len());
-        for id in marks {
+    pub fn persist(&mut self, dirty_regions: &[DirtyRegionId]) -> Result<(), ReplicationError> {
+        let everything = dirty_regions.contains(&DirtyRegionId::EVERYTHING);
+        let mut records = Vec::with_capacity(dirty_regions.len());
+        for id in dirty_regions {
             if let Some(item) = self.items.get(id)
                 && self.marked.insert(*id, ()).is_none()
             {
@@ -291,7 +297,7 @@ impl DirtySet {
         for hint in &self.hints[self.hints_logged..] {
             records.push(tagged(TAG_HINT, &hint.encode()));
         }
-        if mutant::active(Mutant::FileMarksNotLogged) {
+        if mutant::active(Mutant::FileDirtyRegionsNotLogged) {
             records.clear();
         }
         let appended = if self.unsure { Err(AppendError::Full) } else { self.log.append(&records) };
@@ -300,33 +306,33 @@ impl DirtySet {
             other => other,
         };
         self.unsure = written.is_err();
-        written.map_err(|error| error.to_string())?;
+        written?;
         self.hints_logged = self.hints.len();
         Ok(())
     }
 
     /// Writes the whole log anew, because what was read from it may be in a cache only.
-    pub fn rewrite(&mut self) -> Result<(), String> {
-        self.snapshot().map_err(|error| error.to_string())
+    pub fn rewrite(&mut self) -> Result<(), ReplicationError> {
+        Ok(self.snapshot()?)
     }
 
     /// Clears marks: here at once, in the log later.
-    pub fn clear(&mut self, marks: &[MarkId]) {
-        self.clear_beyond(marks, STALE_MAX);
+    pub fn clear(&mut self, dirty_regions: &[DirtyRegionId]) {
+        self.clear_beyond(dirty_regions, STALE_MAX);
     }
 
     /// Clears marks in the log too, so that a crash does not bring them back.
-    pub fn clear_now(&mut self, marks: &[MarkId]) {
-        self.clear_beyond(marks, 0);
+    pub fn clear_now(&mut self, dirty_regions: &[DirtyRegionId]) {
+        self.clear_beyond(dirty_regions, 0);
     }
 
-    fn clear_beyond(&mut self, marks: &[MarkId], stale_max: usize) {
-        for id in marks {
+    fn clear_beyond(&mut self, dirty_regions: &[DirtyRegionId], stale_max: usize) {
+        for id in dirty_regions {
             self.own.remove(id);
             if self.marked.remove(id).is_some() {
                 self.stale += 1;
             }
-            if *id == MarkId::EVERYTHING && self.everything {
+            if *id == DirtyRegionId::EVERYTHING && self.everything {
                 self.everything = false;
                 self.stale += 1;
             }
@@ -335,7 +341,7 @@ impl DirtySet {
             }
         }
         let empty = self.marked.is_empty() && !self.everything;
-        if !marks.is_empty() {
+        if !dirty_regions.is_empty() {
             self.void_hints();
         }
         if self.stale > 0 && (empty || self.stale > stale_max) {
@@ -356,8 +362,8 @@ impl DirtySet {
 
     /// Takes every mark out, durably: the peer holds them.
     pub fn clear_all(&mut self) {
-        let marks = self.marks();
-        self.clear(&marks);
+        let dirty_regions = self.dirty_regions();
+        self.clear(&dirty_regions);
     }
 
     fn snapshot(&mut self) -> Result<(), AppendError> {

@@ -6,6 +6,8 @@ use std::path::Path;
 use havre_core::config::{module::ReplicatedConfig, pattern};
 use regex::bytes::Regex;
 
+use crate::ReplicationError;
+
 /// Directory inside each replicated directory for Havre's own files; never replicated.
 pub const HOUSEKEEPING: &[u8] = b".havre";
 
@@ -23,7 +25,7 @@ impl ExcludedEntries {
     /// Reads `<notreplicated>` of one `<replicated>`.
     ///
     /// Fails with the regular expression and its fault.
-    pub fn new(config: &ReplicatedConfig) -> Result<Self, String> {
+    pub fn new(config: &ReplicatedConfig) -> Result<Self, ReplicationError> {
         let paths = config.excluded_paths.iter().map(|path| relative(path)).collect();
         let (mut names, mut only) = (Vec::new(), Vec::new());
         for text in &config.excluded_names {
@@ -32,7 +34,7 @@ impl ExcludedEntries {
                 None => (&mut names, text.as_str()),
             };
             let regex = pattern::compile(expression)
-                .map_err(|fault| format!("<notreplicated regexpath=\"{text}\">: {fault}"))?;
+                .map_err(|error| ReplicationError::Exclusion { expression: text.clone(), error })?;
             list.push(regex);
         }
         Ok(Self { paths, names, only })

@@ -15,7 +15,7 @@ use std::{
     },
 };
 
-use havre_core::replication::{intent::MarkId, item::MarkedItem};
+use havre_core::replication::{intent::DirtyRegionId, item::DirtyItem};
 
 use super::{
     geometry::{FileGeometry, PAGES_MAX as PAGES},
@@ -76,7 +76,7 @@ impl ChangedPages {
 /// An item to copy, with what is known of it.
 #[derive(Debug, Clone)]
 pub struct CopyOrder {
-    pub item: MarkedItem,
+    pub item: DirtyItem,
     /// The last change under it.
     pub changed: ChangeCount,
     /// All that differs in a region; `None`: it must be compared.
@@ -85,15 +85,15 @@ pub struct CopyOrder {
     pub names: Option<BTreeSet<Vec<u8>>>,
 }
 
-impl From<MarkedItem> for CopyOrder {
+impl From<DirtyItem> for CopyOrder {
     /// An item that is compared, whatever was copied before.
-    fn from(item: MarkedItem) -> Self {
+    fn from(item: DirtyItem) -> Self {
         Self { item, changed: ChangeCount(u64::MAX), pages: None, names: None }
     }
 }
 
 #[derive(Debug, Default)]
-struct MarkHistory {
+struct DirtyRegionHistory {
     changed: ChangeCount,
     pages: Option<ChangedPages>,
     names: Option<BTreeSet<Vec<u8>>>,
@@ -104,15 +104,15 @@ struct MarkHistory {
 
 /// The changes under each mark. A mark that is not here was last changed before any copy began.
 #[derive(Debug, Default)]
-pub struct MarkedChanges {
+pub struct DirtyChanges {
     geometry: FileGeometry,
     counter: ChangeCounter,
-    marks: HashMap<MarkId, MarkHistory>,
+    dirty_regions: HashMap<DirtyRegionId, DirtyRegionHistory>,
     /// How many names all marks hold.
     names: usize,
 }
 
-impl MarkedChanges {
+impl DirtyChanges {
     pub fn new(geometry: FileGeometry) -> Self {
         Self { geometry, ..Self::default() }
     }
@@ -121,21 +121,32 @@ impl MarkedChanges {
         self.counter.clone()
     }
 
-    fn no_pages(&self, item: &MarkedItem) -> Option<ChangedPages> {
-        let is_region = matches!(item, MarkedItem::Region { .. });
-        (is_region && self.marks.len() < REGIONS_MAX).then(ChangedPages::default)
+    fn no_pages(&self, item: &DirtyItem) -> Option<ChangedPages> {
+        let is_region = matches!(item, DirtyItem::Region { .. });
+        (is_region && self.dirty_regions.len() < REGIONS_MAX).then(ChangedPages::default)
     }
 
     /// A change is about to bring a mark that is not set: nothing differs on its account yet.
-    pub fn begin(&mut self, mark: MarkId, item: &MarkedItem) {
+    pub fn begin(&mut self, dirty_region: DirtyRegionId, item: &DirtyItem) {
         let (pages, names) = (self.no_pages(item), no_names(item));
-        self.marks.entry(mark).or_insert(MarkHistory { pages, names, ..MarkHistory::default() });
+        self.dirty_regions.entry(dirty_region).or_insert(DirtyRegionHistory {
+            pages,
+            names,
+            ..DirtyRegionHistory::default()
+        });
     }
 
     /// An operation was applied that is not shipped.
-    pub fn applied(&mut self, mark: MarkId, item: &MarkedItem, operation: FileOperation<'_>) {
-        self.changed(mark, item, operation.range);
-        let Some(MarkHistory { names: known @ Some(_), .. }) = self.marks.get_mut(&mark) else {
+    pub fn applied(
+        &mut self,
+        dirty_region: DirtyRegionId,
+        item: &DirtyItem,
+        operation: FileOperation<'_>,
+    ) {
+        self.changed(dirty_region, item, operation.range);
+        let Some(DirtyRegionHistory { names: known @ Some(_), .. }) =
+            self.dirty_regions.get_mut(&dirty_region)
+        else {
             return;
         };
         let places = operation.changes.iter().flat_map(|change| change.locations()).flatten();
@@ -151,10 +162,15 @@ impl MarkedChanges {
     }
 
     /// A change was made that is not shipped. `bytes`: of the file, if its content changed.
-    pub fn changed(&mut self, mark: MarkId, item: &MarkedItem, bytes: Option<&Range<u64>>) {
-        let history = self.marks.entry(mark).or_default();
+    pub fn changed(
+        &mut self,
+        dirty_region: DirtyRegionId,
+        item: &DirtyItem,
+        bytes: Option<&Range<u64>>,
+    ) {
+        let history = self.dirty_regions.entry(dirty_region).or_default();
         history.changed = self.counter.count();
-        if let (Some(pages), MarkedItem::Region { index, .. }, Some(bytes)) =
+        if let (Some(pages), DirtyItem::Region { index, .. }, Some(bytes)) =
             (&mut history.pages, item, bytes)
         {
             let start = u64::from(*index) * self.geometry.region_bytes;
@@ -166,25 +182,26 @@ impl MarkedChanges {
     }
 
     /// Anything may differ under a mark as of now, whatever was copied so far.
-    pub fn doubt(&mut self, mark: MarkId) {
+    pub fn doubt(&mut self, dirty_region: DirtyRegionId) {
         let changed = self.counter.count();
-        self.forget(mark);
-        self.marks.insert(mark, MarkHistory { changed, ..MarkHistory::default() });
+        self.forget(dirty_region);
+        self.dirty_regions
+            .insert(dirty_region, DirtyRegionHistory { changed, ..DirtyRegionHistory::default() });
     }
 
     /// A mark was cleared, or a change under it was shipped, or the target has named it.
-    pub fn forget(&mut self, mark: MarkId) {
-        if !self.marks.is_empty()
-            && let Some(history) = self.marks.remove(&mark)
+    pub fn forget(&mut self, dirty_region: DirtyRegionId) {
+        if !self.dirty_regions.is_empty()
+            && let Some(history) = self.dirty_regions.remove(&dirty_region)
         {
             self.names -= history.name_count();
         }
     }
 
     /// The copy of an item begins; changes are noted anew.
-    pub fn take(&mut self, mark: MarkId, item: MarkedItem) -> CopyOrder {
+    pub fn take(&mut self, dirty_region: DirtyRegionId, item: DirtyItem) -> CopyOrder {
         let none = self.no_pages(&item);
-        let history = self.marks.entry(mark).or_default();
+        let history = self.dirty_regions.entry(dirty_region).or_default();
         history.relies_on_copy = true;
         let pages = std::mem::replace(&mut history.pages, none);
         self.names -= history.name_count();
@@ -194,17 +211,17 @@ impl MarkedChanges {
 
     /// What was sent may not have arrived.
     pub fn discard(&mut self) {
-        self.marks.retain(|_, history| !history.relies_on_copy);
-        self.names = self.marks.values().map(MarkHistory::name_count).sum();
+        self.dirty_regions.retain(|_, history| !history.relies_on_copy);
+        self.names = self.dirty_regions.values().map(DirtyRegionHistory::name_count).sum();
     }
 }
 
-impl MarkHistory {
+impl DirtyRegionHistory {
     fn name_count(&self) -> usize {
         self.names.as_ref().map_or(0, BTreeSet::len)
     }
 }
 
-fn no_names(item: &MarkedItem) -> Option<BTreeSet<Vec<u8>>> {
-    matches!(item, MarkedItem::Entries { .. }).then(BTreeSet::new)
+fn no_names(item: &DirtyItem) -> Option<BTreeSet<Vec<u8>>> {
+    matches!(item, DirtyItem::Entries { .. }).then(BTreeSet::new)
 }

@@ -11,7 +11,7 @@ use std::{
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        item::MarkedItem,
+        item::DirtyItem,
         record::{AttributeTarget, FileId, Location, ReplicatedChange},
     },
 };
@@ -194,17 +194,17 @@ fn attribute_path(operation: FileOperation<'_>) -> Option<&Location> {
 /// other names of their files. The primary may have removed the one name that an item bears.
 pub fn under_other_names(
     places: &ReplicatedDirectories,
-    items: &[MarkedItem],
-) -> io::Result<Vec<MarkedItem>> {
-    let mut linked: Vec<(MarkedItem, u64)> = Vec::new();
+    items: &[DirtyItem],
+) -> io::Result<Vec<DirtyItem>> {
+    let mut linked: Vec<(DirtyItem, u64)> = Vec::new();
     for item in items.iter().filter(|_| !mutant::active(Mutant::FileOtherNamesNotSent)) {
         let mut note = |item, status: InodeStatus| {
             linked.extend(status.is_linked().then_some((item, status.identity.inode)));
             true
         };
         match (item, places.status(item.place())?) {
-            (MarkedItem::Tree { directory }, Some(it)) if it.kind == InodeKind::Directory => {
-                walk(places, directory, &mut |file, it| note(MarkedItem::File { file }, it))?;
+            (DirtyItem::Tree { directory }, Some(it)) if it.kind == InodeKind::Directory => {
+                walk(places, directory, &mut |file, it| note(DirtyItem::File { file }, it))?;
             }
             (_, status) => drop(status.map(|status| note(item.clone(), status))),
         }

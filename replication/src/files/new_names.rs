@@ -11,8 +11,8 @@ use std::{
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        intent::MarkId,
-        item::MarkedItem,
+        intent::DirtyRegionId,
+        item::DirtyItem,
         record::{FileId, Location, ReplicatedChange},
     },
 };
@@ -34,7 +34,7 @@ pub(super) struct NewNames {
     synced_at: HashMap<FileId, u64>,
     /// The replicated directories in which a sync has failed, each with the mark of its whole tree
     /// once a change has got that.
-    unsynced: BTreeMap<u8, Option<MarkId>>,
+    unsynced: BTreeMap<u8, Option<DirtyRegionId>>,
 }
 
 impl NewNames {
@@ -80,14 +80,18 @@ impl NewNames {
 
     /// The mark of a whole replicated directory, if no single name can be relied on there. That
     /// ends when the mark is cleared, because the file system has been synced by then.
-    pub(super) fn unsynced_tree(&mut self, dirty: &mut DirtySet, root: u8) -> Option<MarkId> {
-        let tree = || MarkedItem::Tree { directory: Location::new(root, *b"") };
-        let mark = *self.unsynced.get_mut(&root)?.get_or_insert_with(|| dirty.id(tree()));
-        if dirty.item(mark).is_none() {
+    pub(super) fn unsynced_tree(
+        &mut self,
+        dirty: &mut DirtySet,
+        root: u8,
+    ) -> Option<DirtyRegionId> {
+        let tree = || DirtyItem::Tree { directory: Location::new(root, *b"") };
+        let dirty_region = *self.unsynced.get_mut(&root)?.get_or_insert_with(|| dirty.id(tree()));
+        if dirty.item(dirty_region).is_none() {
             self.unsynced.remove(&root);
             return None;
         }
-        Some(mark)
+        Some(dirty_region)
     }
 
     pub(super) fn closed(&mut self, id: FileId) {

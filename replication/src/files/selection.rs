@@ -9,8 +9,8 @@ use std::{collections::HashMap, iter::successors};
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        intent::{MARKS_PER_CHANGE_MAX, MarkSet},
-        item::{MarkedItem, ResyncStep},
+        intent::{DIRTY_REGIONS_PER_CHANGE_MAX, DirtyRegionSet},
+        item::{DirtyItem, ResyncStep},
         record::{AttributeTarget, FileId, Location, RenameMode, ReplicatedChange},
     },
 };
@@ -30,7 +30,7 @@ const MADE_MAX: usize = 65_536;
 const REGIONS_FEW: u64 = 3;
 
 /// Makes the item for a place of which more must be compared than the `Entries` of its directory.
-type ItemConstructor = fn(Location) -> MarkedItem;
+type ItemConstructor = fn(Location) -> DirtyItem;
 
 /// Finds the items that operations change.
 #[derive(Debug, Default)]
@@ -53,12 +53,12 @@ pub struct SelectionContext<'a> {
 
 impl DirtySelection {
     /// The marks of an operation that has not been applied.
-    pub fn marks(
+    pub fn dirty_regions(
         &mut self,
         scene: &mut SelectionContext<'_>,
         operation: FileOperation<'_>,
-    ) -> MarkSet {
-        let mut items: Vec<MarkedItem> = Vec::new();
+    ) -> DirtyRegionSet {
+        let mut items: Vec<DirtyItem> = Vec::new();
         let reference = scene.add_hidden(operation, &mut items);
         let operation = FileOperation { file: reference.as_ref().or(operation.file), ..operation };
         for change in operation.changes {
@@ -66,19 +66,19 @@ impl DirtySelection {
             self.add(scene, operation, change, &mut items);
         }
         let places = &scene.places;
-        let is_directory = |item: &MarkedItem| match item {
-            MarkedItem::Entries { .. } | MarkedItem::Tree { .. } => true,
-            MarkedItem::Region { .. } | MarkedItem::File { .. } => false,
-            MarkedItem::Attributes { at } => places.is_directory(at) != Some(false),
+        let is_directory = |item: &DirtyItem| match item {
+            DirtyItem::Entries { .. } | DirtyItem::Tree { .. } => true,
+            DirtyItem::Region { .. } | DirtyItem::File { .. } => false,
+            DirtyItem::Attributes { at } => places.is_directory(at) != Some(false),
         };
         items.retain(|item| !places.excludes_as(item.place(), || is_directory(item)));
         items.sort();
         items.dedup();
-        if items.len() > MARKS_PER_CHANGE_MAX {
+        if items.len() > DIRTY_REGIONS_PER_CHANGE_MAX {
             items = vec![scene.everything()];
         }
         let ids: Vec<_> = items.into_iter().map(|item| scene.table.id(item)).collect();
-        MarkSet::of(&ids)
+        DirtyRegionSet::of(&ids)
     }
 
     /// Forgets what is remembered of a file.
@@ -91,7 +91,7 @@ impl DirtySelection {
         scene: &mut SelectionContext<'_>,
         operation: FileOperation<'_>,
         change: &ReplicatedChange,
-        items: &mut Vec<MarkedItem>,
+        items: &mut Vec<DirtyItem>,
     ) {
         match change {
             ReplicatedChange::Write { .. }
@@ -109,7 +109,7 @@ impl DirtySelection {
             ReplicatedChange::LinkOpen { id, location } => {
                 items.extend(scene.somewhere(*id));
                 items.extend(entries_of(location));
-                items.push(MarkedItem::File { file: location.clone() });
+                items.push(DirtyItem::File { file: location.clone() });
             }
             ReplicatedChange::MakeDirectory { location, .. }
             | ReplicatedChange::MakeNode { location, .. }
@@ -120,7 +120,7 @@ impl DirtySelection {
                 scene.add_unnamed(operation.unlinked, location, items);
             }
             ReplicatedChange::Rename { from, to, mode } => {
-                scene.add_renamed(operation, (from, to), *mode, items);
+                scene.add_renamed(operation, from, to, *mode, items);
             }
             ReplicatedChange::Link { from, to } => {
                 scene.add_linked(from, to, items);
@@ -148,7 +148,7 @@ impl DirtySelection {
         &self,
         scene: &mut SelectionContext<'_>,
         operation: FileOperation<'_>,
-        items: &mut Vec<MarkedItem>,
+        items: &mut Vec<DirtyItem>,
     ) {
         let Some(file) = operation.file else { return };
         let Some(place) = file.location.clone() else {
@@ -159,7 +159,7 @@ impl DirtySelection {
         let first = range.start / region_bytes;
         let last = range.end.saturating_sub(1).max(range.start) / region_bytes;
         if last - first >= REGIONS_FEW || u32::try_from(last).is_err() {
-            items.push(MarkedItem::File { file: place });
+            items.push(DirtyItem::File { file: place });
             return;
         }
         for index in first..=last {
@@ -169,16 +169,16 @@ impl DirtySelection {
                 .filter(|made_in| {
                     place.split().is_some_and(|(directory, _)| directory == **made_in)
                 })
-                .map(|directory| MarkedItem::Entries { directory: directory.clone() })
-                .filter(|entries| scene.table.is_marked(entries));
-            items.push(covered.unwrap_or(MarkedItem::Region { file: place.clone(), index }));
+                .map(|directory| DirtyItem::Entries { directory: directory.clone() })
+                .filter(|entries| scene.table.is_dirty(entries));
+            items.push(covered.unwrap_or(DirtyItem::Region { file: place.clone(), index }));
         }
     }
 }
 
 impl SelectionContext<'_> {
-    const fn everything(&self) -> MarkedItem {
-        MarkedItem::Tree { directory: Location { root: self.root, path: Vec::new() } }
+    const fn everything(&self) -> DirtyItem {
+        DirtyItem::Tree { directory: Location { root: self.root, path: Vec::new() } }
     }
 
     /// How many names a file has.
@@ -187,7 +187,7 @@ impl SelectionContext<'_> {
     }
 
     /// Marks a file whose names are unknown, if it has any.
-    fn somewhere(&mut self, file: FileId) -> Option<MarkedItem> {
+    fn somewhere(&mut self, file: FileId) -> Option<DirtyItem> {
         (self.names(file) > 0).then(|| self.everything())
     }
 
@@ -196,7 +196,7 @@ impl SelectionContext<'_> {
     fn add_hidden(
         &mut self,
         operation: FileOperation<'_>,
-        items: &mut Vec<MarkedItem>,
+        items: &mut Vec<DirtyItem>,
     ) -> Option<FileReference> {
         let sets_attribute = operation.changes.iter().any(|it| it.attribute_target().is_some());
         // The kernel sets the times of each file that loses a name, which is not worth a walk.
@@ -206,19 +206,19 @@ impl SelectionContext<'_> {
         }
         let name = self.links.hidden_name(self.places, self.files, operation);
         let name = name.inspect_err(|_| items.push(self.everything())).ok()??;
-        items.extend(sets_attribute.then(|| MarkedItem::Attributes { at: name.clone() }));
+        items.extend(sets_attribute.then(|| DirtyItem::Attributes { at: name.clone() }));
         operation.file.map(|file| FileReference { location: Some(name), ..file.clone() })
     }
 
     /// Marks what may differ once an entry, or a part of the tree below it, is not replicated any
     /// more. Its files may have other names that are.
-    fn add_departed(&self, place: &Location, items: &mut Vec<MarkedItem>) {
+    fn add_departed(&self, place: &Location, items: &mut Vec<DirtyItem>) {
         let status =
             self.places.status(place).ok().flatten().filter(|_| !self.places.excludes(place));
         match status {
             Some(status) if status.kind == InodeKind::Directory => {
                 let prefix = place.join(b"").path;
-                let is_below = |item: &MarkedItem| {
+                let is_below = |item: &DirtyItem| {
                     let at = item.place();
                     at.root == place.root && at.path.starts_with(&prefix)
                 };
@@ -238,15 +238,16 @@ impl SelectionContext<'_> {
     fn is_in_dirty_tree(&self, name: &Location) -> bool {
         let above = |place: &Location| place.split().map(|(directory, _)| directory);
         let mut directories = successors(above(name), above);
-        directories.any(|directory| self.table.knows(&MarkedItem::Tree { directory }))
+        directories.any(|directory| self.table.knows(&DirtyItem::Tree { directory }))
     }
 
     fn add_renamed(
         &mut self,
         operation: FileOperation<'_>,
-        (from, to): (&Location, &Location),
+        from: &Location,
+        to: &Location,
         mode: RenameMode,
-        items: &mut Vec<MarkedItem>,
+        items: &mut Vec<DirtyItem>,
     ) {
         items.extend(entries_of(from));
         items.extend(entries_of(to));
@@ -271,7 +272,7 @@ impl SelectionContext<'_> {
         }
     }
 
-    fn add_linked(&mut self, from: &Location, to: &Location, items: &mut Vec<MarkedItem>) {
+    fn add_linked(&mut self, from: &Location, to: &Location, items: &mut Vec<DirtyItem>) {
         // Both names are compared, so that they stay names of one file. The old one is numbered
         // first, or the content would be copied.
         if let Some(entries) = entries_of(from).filter(|_| !self.places.excludes(from)) {
@@ -290,7 +291,7 @@ impl SelectionContext<'_> {
         &self,
         file: Option<&UnlinkedFile>,
         name: &Location,
-        items: &mut Vec<MarkedItem>,
+        items: &mut Vec<DirtyItem>,
     ) {
         let special = || {
             let status = self.places.status(name).ok()??;
@@ -302,22 +303,22 @@ impl SelectionContext<'_> {
         }
         // The peer's file of this name may grow through its other names.
         if file.size > self.places.geometry().region_bytes || file.stays {
-            items.push(MarkedItem::File { file: name.clone() });
+            items.push(DirtyItem::File { file: name.clone() });
         }
-        if !file.stays || mutant::active(Mutant::FileMarksGoWithName) {
+        if !file.stays || mutant::active(Mutant::FileDirtyRegionsGoWithName) {
             return;
         }
         let knows = |item| self.table.knows(&item);
         let regions = self.places.geometry().regions(file.size).max(1);
-        let content = knows(MarkedItem::File { file: name.clone() })
-            || (0..regions).any(|index| knows(MarkedItem::Region { file: name.clone(), index }));
-        let attributes = knows(MarkedItem::Attributes { at: name.clone() });
+        let content = knows(DirtyItem::File { file: name.clone() })
+            || (0..regions).any(|index| knows(DirtyItem::Region { file: name.clone(), index }));
+        let attributes = knows(DirtyItem::Attributes { at: name.clone() });
         let tree = self.is_in_dirty_tree(name);
         match file.other.as_ref().filter(|other| !self.places.excludes_as(other, || false)) {
             None => items.extend((content || attributes || tree).then(|| self.everything())),
             Some(other) => {
-                items.extend((content || tree).then(|| MarkedItem::File { file: other.clone() }));
-                items.extend(attributes.then(|| MarkedItem::Attributes { at: other.clone() }));
+                items.extend((content || tree).then(|| DirtyItem::File { file: other.clone() }));
+                items.extend(attributes.then(|| DirtyItem::Attributes { at: other.clone() }));
             }
         }
     }
@@ -328,7 +329,7 @@ impl SelectionContext<'_> {
         operation: FileOperation<'_>,
         target: &AttributeTarget,
         by_region: bool,
-    ) -> Option<MarkedItem> {
+    ) -> Option<DirtyItem> {
         let file = operation.file;
         let place = match (target, file) {
             (AttributeTarget::Path(place), _) => place.clone(),
@@ -339,7 +340,7 @@ impl SelectionContext<'_> {
         };
         // Not for a file with several names: this one may be removed, and its marks with it.
         if let Some(entries) = entries_of(&place)
-            && self.table.is_marked(&entries)
+            && self.table.is_dirty(&entries)
             && !match file {
                 Some(file) => self.names(file.id) > 1,
                 None => {
@@ -349,16 +350,16 @@ impl SelectionContext<'_> {
         {
             return Some(entries);
         }
-        let region = MarkedItem::Region { file: place.clone(), index: 0 };
-        if by_region && self.table.is_marked(&region) {
+        let region = DirtyItem::Region { file: place.clone(), index: 0 };
+        if by_region && self.table.is_dirty(&region) {
             return Some(region);
         }
-        Some(MarkedItem::Attributes { at: place })
+        Some(DirtyItem::Attributes { at: place })
     }
 }
 
-fn entries_of(place: &Location) -> Option<MarkedItem> {
-    place.split().map(|(directory, _)| MarkedItem::Entries { directory })
+fn entries_of(place: &Location) -> Option<DirtyItem> {
+    place.split().map(|(directory, _)| DirtyItem::Entries { directory })
 }
 
 /// How to mark `at` if the entries of its directory do not cover it all: a directory has a tree
@@ -367,11 +368,11 @@ fn entries_of(place: &Location) -> Option<MarkedItem> {
 fn whole(places: &ReplicatedDirectories, at: &Location, names: u32) -> Option<ItemConstructor> {
     let status = places.status(at).ok()??;
     match status.kind {
-        InodeKind::Directory => Some(|directory| MarkedItem::Tree { directory }),
+        InodeKind::Directory => Some(|directory| DirtyItem::Tree { directory }),
         InodeKind::File if status.size > places.geometry().region_bytes => {
-            Some(|file| MarkedItem::File { file })
+            Some(|file| DirtyItem::File { file })
         }
-        _ if status.links > names => Some(|file| MarkedItem::File { file }),
+        _ if status.links > names => Some(|file| DirtyItem::File { file }),
         _ => None,
     }
 }

@@ -2,8 +2,8 @@
 //! of it, and what a resync must copy. The front end applies the changes.
 
 use havre_core::replication::{
-    intent::{MarkId, MarkSet},
-    item::MarkedItem,
+    intent::{DirtyRegionId, DirtyRegionSet},
+    item::DirtyItem,
     record::{FileId, FileTime, ReplicatedChange},
     source::{ReplicationSource, RequestTicket, SourceMode, SourceRequest, SourceRequestKind},
     stream::ItemKey,
@@ -13,18 +13,19 @@ use super::{
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
     encoder::ChangeEncoder,
-    history::{CopyOrder, MarkedChanges},
+    history::{CopyOrder, DirtyChanges},
     links::LinkIndex,
     new_names::NewNames,
     operation::{ApplicationFiles, FileOperation},
     selection::{DirtySelection, SelectionContext},
 };
+use crate::ReplicationError;
 
 pub struct FileSource {
     pub places: ReplicatedDirectories,
     pub dirty: DirtySet,
     pub encoder: ChangeEncoder,
-    pub history: MarkedChanges,
+    pub history: DirtyChanges,
     selection: DirtySelection,
     links: LinkIndex,
     new_names: NewNames,
@@ -34,7 +35,7 @@ pub struct FileSource {
 #[derive(Debug, Clone, Copy)]
 pub struct AppliedChange<'a> {
     pub ticket: RequestTicket,
-    pub marks: MarkSet,
+    pub dirty_regions: DirtyRegionSet,
     pub operation: FileOperation<'a>,
     /// What it has changed; `None` if it has failed, perhaps halfway.
     pub changes: Option<&'a [ReplicatedChange]>,
@@ -45,7 +46,7 @@ pub struct AppliedChange<'a> {
 impl FileSource {
     pub fn new(places: ReplicatedDirectories, dirty: DirtySet) -> Self {
         Self {
-            history: MarkedChanges::new(places.geometry()),
+            history: DirtyChanges::new(places.geometry()),
             places,
             dirty,
             encoder: ChangeEncoder::default(),
@@ -71,24 +72,26 @@ impl FileSource {
             files,
             links: &mut self.links,
             root: operation.root,
-            alone: matches!(machine.mode(), SourceMode::Solo | SourceMode::Orphaned),
+            alone: matches!(machine.mode(), SourceMode::Standalone | SourceMode::PeerLost),
         };
-        let mut marks = self.selection.marks(&mut context, operation);
-        if !marks.as_slice().is_empty()
+        let mut dirty_regions = self.selection.dirty_regions(&mut context, operation);
+        if !dirty_regions.as_slice().is_empty()
             && let Some(tree) = self.new_names.unsynced_tree(&mut self.dirty, operation.root)
         {
-            marks = MarkSet::one(tree);
+            dirty_regions = DirtyRegionSet::one(tree);
         }
-        for mark in marks.as_slice().iter().filter(|_| !machine.ships()) {
-            if let Some(item) = self.dirty.item(*mark).filter(|_| !machine.intent().has(*mark)) {
-                self.history.begin(*mark, item);
+        for dirty_region in dirty_regions.as_slice().iter().filter(|_| !machine.ships()) {
+            if let Some(item) =
+                self.dirty.item(*dirty_region).filter(|_| !machine.intent().has(*dirty_region))
+            {
+                self.history.begin(*dirty_region, item);
             }
         }
         let mut changes = operation.changes.iter();
         let bytes = changes.clone().map(ReplicatedChange::payload_len).sum();
         let commutes = operation.file.is_some()
             && changes.all(|it| matches!(it, Write { .. } | SetTimes { .. } | Sync { .. }));
-        SourceRequest { kind, bytes, marks, commutes }
+        SourceRequest { kind, bytes, dirty_regions, commutes }
     }
 
     /// Call it right before an operation is applied, if the machine ships changes.
@@ -103,11 +106,11 @@ impl FileSource {
 
     /// Call it before the machine is told.
     pub fn applied(&mut self, machine: &ReplicationSource, applied: AppliedChange<'_>) {
-        let AppliedChange { ticket, marks, operation, changes, modified } = applied;
-        for mark in marks.as_slice() {
-            match self.dirty.item(*mark).filter(|_| !machine.ships()) {
-                Some(item) => self.history.applied(*mark, item, operation),
-                None => self.history.forget(*mark),
+        let AppliedChange { ticket, dirty_regions, operation, changes, modified } = applied;
+        for dirty_region in dirty_regions.as_slice() {
+            match self.dirty.item(*dirty_region).filter(|_| !machine.ships()) {
+                Some(item) => self.history.applied(*dirty_region, item, operation),
+                None => self.history.forget(*dirty_region),
             }
         }
         for change in changes.into_iter().flatten() {
@@ -135,32 +138,35 @@ impl FileSource {
         self.encoder.closed(id);
     }
 
-    pub fn key_of(&self, mark: MarkId) -> Option<ItemKey> {
-        self.dirty.item(mark).map(|item| ItemKey(item.encode()))
+    pub fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey> {
+        self.dirty.item(dirty_region).map(|item| ItemKey(item.encode()))
     }
 
     /// The target's copy may differ there in any way.
-    pub fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String> {
-        let mark_of = |item: &ItemKey| {
-            let mark = self.dirty.id(MarkedItem::decode(&item.0).map_err(|it| it.to_string())?);
-            self.history.forget(mark);
-            Ok(mark)
+    pub fn dirty_regions_of_target(
+        &mut self,
+        items: &[ItemKey],
+    ) -> Result<Vec<DirtyRegionId>, ReplicationError> {
+        let dirty_region_of = |item: &ItemKey| {
+            let dirty_region = self.dirty.id(DirtyItem::decode(&item.0)?);
+            self.history.forget(dirty_region);
+            Ok(dirty_region)
         };
-        items.iter().map(mark_of).collect()
+        items.iter().map(dirty_region_of).collect()
     }
 
     /// The items of a full resync: each replicated directory with everything in it.
-    pub fn whole_copy(&mut self) -> Vec<MarkId> {
+    pub fn whole_copy(&mut self) -> Vec<DirtyRegionId> {
         let whole = self.places.tops().flat_map(|directory| {
-            [MarkedItem::Attributes { at: directory.clone() }, MarkedItem::Tree { directory }]
+            [DirtyItem::Attributes { at: directory.clone() }, DirtyItem::Tree { directory }]
         });
-        let items: Vec<MarkId> = whole.map(|item| self.dirty.id(item)).collect();
+        let items: Vec<DirtyRegionId> = whole.map(|item| self.dirty.id(item)).collect();
         items.iter().for_each(|item| self.history.doubt(*item));
         items
     }
 
     /// What a resync must do for a dirty region; `None`: it stands for nothing any more.
-    pub fn copy_order(&mut self, mark: MarkId) -> Option<CopyOrder> {
-        Some(self.history.take(mark, self.dirty.item(mark)?.clone()))
+    pub fn copy_order(&mut self, dirty_region: DirtyRegionId) -> Option<CopyOrder> {
+        Some(self.history.take(dirty_region, self.dirty.item(dirty_region)?.clone()))
     }
 }

@@ -4,8 +4,9 @@
 use std::io;
 
 use havre_core::replication::{
-    intent::MarkId,
-    item::{MarkedItem, ResyncStep},
+    StoreFailure,
+    intent::DirtyRegionId,
+    item::{DirtyItem, ResyncStep},
     record::ReplicatedChange,
     stream::{ItemKey, StreamElement, ToSource},
 };
@@ -13,14 +14,14 @@ use havre_core::replication::{
 use super::{
     apply::ChangeApplier, dirty_set::DirtySet, resync::ResyncTarget, unflushed::UnflushedChanges,
 };
-use crate::fs::Handle;
+use crate::{ReplicationError, fs::Handle};
 
 pub struct FileTarget {
     pub dirty: DirtySet,
     pub applier: ChangeApplier,
     pub resync: ResyncTarget,
     /// Dirty regions of the source that must be durable here before the next element is applied.
-    unsaved: Vec<MarkId>,
+    unsaved: Vec<DirtyRegionId>,
     unflushed: UnflushedChanges,
 }
 
@@ -30,6 +31,12 @@ pub struct ElementFailure {
     pub text: String,
     /// What the file system said, if it is the cause.
     pub cause: Option<io::Error>,
+}
+
+impl From<ReplicationError> for ElementFailure {
+    fn from(error: ReplicationError) -> Self {
+        error.to_string().into()
+    }
 }
 
 impl From<String> for ElementFailure {
@@ -51,35 +58,38 @@ impl FileTarget {
         Self { dirty, applier, resync, unsaved, unflushed }
     }
 
-    fn marks_of(&mut self, items: &[ItemKey]) -> Vec<MarkId> {
-        let items = items.iter().map(|item| MarkedItem::decode(&item.0));
-        items.map(|item| item.map_or(MarkId::EVERYTHING, |item| self.dirty.id(item))).collect()
+    fn dirty_regions_of(&mut self, items: &[ItemKey]) -> Vec<DirtyRegionId> {
+        let items = items.iter().map(|item| DirtyItem::decode(&item.0));
+        items
+            .map(|item| item.map_or(DirtyRegionId::EVERYTHING, |item| self.dirty.id(item)))
+            .collect()
     }
 
-    /// [`save_marks`](Self::save_marks) must follow before the next element.
+    /// [`save_dirty_regions`](Self::save_dirty_regions) must follow before the next element.
     pub fn mark(&mut self, items: &[ItemKey]) {
-        let marks = self.marks_of(items);
-        self.unsaved.extend(marks);
+        let dirty_regions = self.dirty_regions_of(items);
+        self.unsaved.extend(dirty_regions);
     }
 
     pub fn unmark(&mut self, items: &[ItemKey]) {
-        let marks = self.marks_of(items);
-        self.dirty.clear_told(&marks);
+        let dirty_regions = self.dirty_regions_of(items);
+        self.dirty.clear_told(&dirty_regions);
     }
 
-    pub fn save_marks(&mut self) -> Result<(), String> {
-        let marks = std::mem::take(&mut self.unsaved);
-        let saved = if marks.is_empty() { Ok(()) } else { self.dirty.persist_told(&marks) };
-        saved.map_err(|error| format!("the mark log cannot be written: {error}"))
+    pub fn save_dirty_regions(&mut self) -> Result<(), StoreFailure> {
+        let dirty_regions = std::mem::take(&mut self.unsaved);
+        let saved =
+            if dirty_regions.is_empty() { Ok(()) } else { self.dirty.persist_told(&dirty_regions) };
+        saved.map_err(|error| StoreFailure(format!("the mark log cannot be written: {error}")))
     }
 
     /// Makes the other names of dirty files dirty too. If they were not found, everything is.
-    pub fn mark_other_names(&mut self, found: io::Result<Vec<MarkedItem>>) {
-        let marks = match found {
+    pub fn mark_other_names(&mut self, found: io::Result<Vec<DirtyItem>>) {
+        let dirty_regions = match found {
             Ok(items) => items.into_iter().map(|item| self.dirty.id(item)).collect(),
-            Err(_) => vec![MarkId::EVERYTHING],
+            Err(_) => vec![DirtyRegionId::EVERYTHING],
         };
-        if let Err(error) = self.dirty.persist(&marks) {
+        if let Err(error) = self.dirty.persist(&dirty_regions) {
             // The source makes them durable before it changes anything here.
             tracing::warn!(%error, "the write-intent log cannot be written");
         }
@@ -87,8 +97,8 @@ impl FileTarget {
 
     /// The dirty regions as the source is told of them, and whether everything is dirty.
     pub fn dirty_keys(&self) -> (Vec<ItemKey>, bool) {
-        let marks = self.dirty.marks();
-        let items = marks.iter().filter_map(|mark| self.dirty.item(*mark));
+        let dirty_regions = self.dirty.dirty_regions();
+        let items = dirty_regions.iter().filter_map(|dirty_region| self.dirty.item(*dirty_region));
         (items.map(|item| ItemKey(item.encode())).collect(), self.dirty.is_everything())
     }
 

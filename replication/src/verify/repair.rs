@@ -5,14 +5,17 @@
 
 use std::io;
 
-use havre_core::replication::{item::MarkedItem, quarantine::is_room_short};
+use havre_core::replication::{item::DirtyItem, quarantine::is_room_short};
 
 use super::{CopyDifference, DifferenceKind};
-use crate::files::{
-    directories::ReplicatedDirectories,
-    dirty_set::DirtySet,
-    quarantine::{FileQuarantine, ReplicatedFiles, free_bytes},
-    removal::remove,
+use crate::{
+    ReplicationError,
+    files::{
+        directories::ReplicatedDirectories,
+        dirty_set::DirtySet,
+        quarantine::{FileQuarantine, ReplicatedFiles, free_bytes},
+        removal::remove,
+    },
 };
 
 /// `folder` names the quarantine folder. Returns the differences that were not moved, each with the
@@ -24,14 +27,14 @@ pub fn prepare_repair<'a>(
     dirty: &mut DirtySet,
     differences: &'a [CopyDifference],
     folder: &str,
-) -> Result<Vec<(&'a CopyDifference, io::Error)>, String> {
+) -> Result<Vec<(&'a CopyDifference, io::Error)>, ReplicationError> {
     let moves = |difference: &&CopyDifference| difference.kind != DifferenceKind::Attributes;
-    let mark = |difference: &CopyDifference| match difference.place.split() {
-        Some((directory, _)) if moves(&difference) => MarkedItem::Entries { directory },
-        _ => MarkedItem::Attributes { at: difference.place.clone() },
+    let dirty_region = |difference: &CopyDifference| match difference.place.split() {
+        Some((directory, _)) if moves(&difference) => DirtyItem::Entries { directory },
+        _ => DirtyItem::Attributes { at: difference.place.clone() },
     };
-    let marks: Vec<_> = differences.iter().map(|it| dirty.id(mark(it))).collect();
-    dirty.persist(&marks)?;
+    let dirty_regions: Vec<_> = differences.iter().map(|it| dirty.id(dirty_region(it))).collect();
+    dirty.persist(&dirty_regions)?;
     let roots = places.tops().map(|top| top.root).collect();
     let mut quarantine = FileQuarantine::new(folder, roots, ReplicatedFiles::default());
     let mut room = RoomForBoth::default();

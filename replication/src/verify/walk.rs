@@ -87,15 +87,16 @@ pub struct CopyVerifier {
     /// For the inode of a linked file on one node: a name of it, and its inode on the other node.
     linked: HashMap<(CopySide, u8, u64), (Location, u64)>,
     /// The places of earlier differences that this run has not compared.
-    unseen: BTreeSet<Location>,
+    unobserved: BTreeSet<Location>,
     has_moved_names: bool,
 }
 
 impl CopyVerifier {
     pub fn new(progress: VerifyProgress, geometry: FileGeometry) -> Self {
-        let (open, linked, unseen) = (BTreeMap::new(), HashMap::new(), progress.earlier_files());
+        let (open, linked, unobserved) =
+            (BTreeMap::new(), HashMap::new(), progress.earlier_files());
         // Nothing is known of the time before.
-        Self { geometry, progress, open, last_number: 0, linked, unseen, has_moved_names: true }
+        Self { geometry, progress, open, last_number: 0, linked, unobserved, has_moved_names: true }
     }
 
     /// Begins a run, in place of one that is under way.
@@ -103,7 +104,7 @@ impl CopyVerifier {
         self.stop();
         let earlier = self.progress.differences();
         self.progress = VerifyProgress { due, earlier, ..VerifyProgress::default() };
-        (self.unseen, self.has_moved_names) = (self.progress.earlier_files(), false);
+        (self.unobserved, self.has_moved_names) = (self.progress.earlier_files(), false);
     }
 
     /// The application has renamed or linked something, so this run may miss a file. It then
@@ -114,7 +115,7 @@ impl CopyVerifier {
 
     /// A repair has preceded this run, so files that differed may be gone for good.
     pub fn after_repair(&mut self) {
-        self.unseen.clear();
+        self.unobserved.clear();
     }
 
     /// Ends the run early. What is known to differ stays known.
@@ -183,8 +184,9 @@ impl CopyVerifier {
         };
         self.judge(question, own, other);
         if !self.is_running() {
-            let stays =
-                |known: &CopyDifference| self.has_moved_names && self.unseen.contains(&known.place);
+            let stays = |known: &CopyDifference| {
+                self.has_moved_names && self.unobserved.contains(&known.place)
+            };
             self.progress.earlier.retain(stays);
             self.stop();
         }
@@ -195,7 +197,7 @@ impl CopyVerifier {
         let is_exact = question.is_exact || mutant::active(Mutant::FileVerifyTrustsRacyRead);
         match question.item {
             VerifiedItem::Content { file, range } => {
-                self.judge_content((file, range), is_exact, [own, other]);
+                self.judge_content(file, range, is_exact, [own, other]);
             }
             item if own == Unreadable || other == Unreadable => match is_exact {
                 true => self.differs(item.place(), unreadable(own == Unreadable), None),
@@ -270,7 +272,7 @@ impl CopyVerifier {
     /// Goes on with what lies in an entry that has the same shape on both nodes.
     fn enter(&mut self, place: &Location, own: &DescribedEntry, other: &DescribedEntry) {
         self.progress.entries += 1;
-        self.unseen.remove(place);
+        self.unobserved.remove(place);
         let item = match own.shape {
             EntryShape::Directory => {
                 Some(VerifiedItem::Listing { directory: place.clone(), after: Vec::new() })
@@ -309,13 +311,14 @@ impl CopyVerifier {
 
     fn judge_content(
         &mut self,
-        (file, range): (Location, Range<u64>),
+        file: Location,
+        range: Range<u64>,
         is_exact: bool,
         sides: [ItemDescription; 2],
     ) {
         if sides.contains(&ItemDescription::Absent) && self.progress.earlier_files().contains(&file)
         {
-            self.unseen.insert(file.clone());
+            self.unobserved.insert(file.clone());
         }
         let block_bytes = self.geometry.block_bytes;
         let blocks = (range.end - range.start).div_ceil(block_bytes) as usize;

@@ -27,13 +27,13 @@ use crate::{
             AddressKeeping, AddressPermission, NodeAddresses, SharedHolders, VipSettings,
             VirtualAddresses,
         },
-        xdp::filters::{FilterNewsSink, PacketFilters},
+        xdp::filters::{FilterEventSink, PacketFilters},
     },
     process::{
         probe::{self, LinuxProbes},
         script::{self, ModuleScripts, OutputReader},
     },
-    storage::holder,
+    storage::descriptor_store,
 };
 
 /// What the modules of a node share.
@@ -54,7 +54,7 @@ impl ServerSystem for LinuxSystem {
     fn start(context: &DaemonContext) -> anyhow::Result<Self> {
         let home = NodeAddresses::of(context.peers.clone(), context.membership.node());
         let inbox = context.inbox.clone();
-        let tell = FilterNewsSink::new(move |module, news| inbox.filter_news(module, news));
+        let tell = FilterEventSink::new(move |module, event| inbox.filter_event(module, event));
         let filters = PacketFilters::start(&context.state_dir, tell)?;
         Ok(Self {
             filters: Arc::new(filters.at_home(home.clone())),
@@ -75,8 +75,9 @@ impl ServerSystem for LinuxSystem {
         }
         if module.config.rfs.is_some() {
             let _ = create_private_dir(&state_dir.join("volume").join(&module.name));
-            let socket = holder::socket_in(state_dir);
-            let _ = std::env::current_exe().and_then(|program| holder::ensure(&program, &socket));
+            let socket = descriptor_store::socket_in(state_dir);
+            let _ = std::env::current_exe()
+                .and_then(|program| descriptor_store::ensure(&program, &socket));
         }
     }
 
@@ -96,26 +97,27 @@ impl ServerSystem for LinuxSystem {
         module: ModuleId,
         request: FilterRequest,
         addresses: Option<&VirtualAddresses>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let filters = Arc::clone(&self.filters);
         if let FilterRequest::Clear = request {
             filters.void(module);
-            return on_a_thread(move || filters.clear(module)).await;
+            return Ok(on_a_thread(move || filters.clear(module)).await?);
         }
         let ticket = filters.ticket(module);
-        match request {
+        let done = match request {
             FilterRequest::Set(table) => {
                 addresses.into_iter().for_each(|addresses| keep_silent(addresses, &table));
                 on_a_thread(move || filters.set(module, *table, ticket)).await
             }
             FilterRequest::Extend { until } => filters.extend(module, until, ticket),
             FilterRequest::Clear => unreachable!("answered above"),
-        }
+        };
+        Ok(done?)
     }
 
     fn filters(&self) -> FilterReader {
         let filters = Arc::clone(&self.filters);
-        FilterReader::new(move |module| filters.status(module))
+        FilterReader::new(move |module| Ok(filters.status(module)?))
     }
 
     fn reboot() -> io::Result<()> {

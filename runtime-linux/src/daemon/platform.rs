@@ -74,12 +74,11 @@ impl Platform for LinuxPlatform {
         info!(priority = ?priority::raise_thread(), "the event loop's scheduling");
         info!(limit = open_files::raise(), "open files");
         let program = std::env::current_exe().context("the path of this program")?;
-        let guard = Command::new(&program);
+        let watchdog = Command::new(&program);
         let volumes = VolumeOpener::new(&context, program);
-        let open: DataPathOpener<_> = Box::new(move |module| {
-            volumes.open(module).map_err(|error| format!("data path: {error:#}"))
-        });
-        ServerOs::start(context, guard, open).map(Rc::new)
+        let open: DataPathOpener<_> =
+            Box::new(move |module| volumes.open(module).context("data path"));
+        ServerOs::start(context, watchdog, open).map(Rc::new)
     }
 
     fn console(&self, context: ConsoleContext) -> Result<Option<RunningConsole>> {

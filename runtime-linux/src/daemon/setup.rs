@@ -41,9 +41,9 @@ impl SetupMachine for LinuxMachine {
         }
         let near = network.network_of(address, None, &[]);
         let near = near.filter(|own| is_for_others(&address) && is_host(address, own.prefix));
-        let card = near.and_then(|own| network.interfaces.iter().find(|i| i.index == own.index));
-        let Some(card) = card else { return Ok(AddressUse::Outside) };
-        let claimant = detect::claimant(card, address, DuplicateDetection::Thorough)?;
+        let nic = near.and_then(|own| network.interfaces.iter().find(|i| i.index == own.index));
+        let Some(nic) = nic else { return Ok(AddressUse::Outside) };
+        let claimant = detect::claimant(nic, address, DuplicateDetection::Thorough)?;
         Ok(claimant.map_or(AddressUse::Free, |_| AddressUse::Taken))
     }
 
@@ -75,15 +75,15 @@ impl SetupMachine for LinuxMachine {
     }
 
     fn disable(&self, service: &str) -> io::Result<()> {
-        Unit::named(service)?.enabled()?.iter().try_for_each(|unit| order("disable", unit))
+        Unit::named(service)?.enabled()?.iter().try_for_each(|unit| command("disable", unit))
     }
 
     fn stop(&self, service: &str) -> io::Result<()> {
-        order("stop", service)
+        command("stop", service)
     }
 }
 
-fn order(verb: &str, unit: &str) -> io::Result<()> {
+fn command(verb: &str, unit: &str) -> io::Result<()> {
     systemctl(&[verb, "--", unit], LIMIT).map(drop).map_err(io::Error::other)
 }
 

@@ -339,7 +339,7 @@ impl ServedFiles {
             self.tree.has_no_capability(node);
         }
         let about = self.stat(node)?;
-        self.tree.times_are_set(node, (new.modified, new.changed), &about);
+        self.tree.times_are_set(node, new.modified, new.changed, &about);
         Ok(ActionOutcome::Attributes(node, about))
     }
 

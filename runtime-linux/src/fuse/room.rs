@@ -23,7 +23,7 @@ const SCARCE_BYTES: u64 = 64 << 20;
 /// bind this thread.
 #[derive(Debug)]
 pub(super) struct SpaceWatch {
-    unseen_bytes: u64,
+    unobserved_bytes: u64,
 }
 
 impl Drop for SpaceWatch {
@@ -35,18 +35,18 @@ impl Drop for SpaceWatch {
 impl SpaceWatch {
     pub(super) fn new() -> Self {
         obey_quotas(true);
-        Self { unseen_bytes: 0 }
+        Self { unobserved_bytes: 0 }
     }
 
     /// Whether little is left for ordinary users when `bytes` more are written.
     pub(super) fn is_scarce(&mut self, beneath: impl AsFd, bytes: u64) -> bool {
-        if let Some(left) = self.unseen_bytes.checked_sub(bytes) {
-            self.unseen_bytes = left;
+        if let Some(left) = self.unobserved_bytes.checked_sub(bytes) {
+            self.unobserved_bytes = left;
             return false;
         }
         let Some(free) = free_bytes(beneath) else { return false };
         // Not all of it, because others write to the same disk.
-        self.unseen_bytes = free.saturating_sub(SCARCE_BYTES) / 4;
+        self.unobserved_bytes = free.saturating_sub(SCARCE_BYTES) / 4;
         free < SCARCE_BYTES.saturating_add(bytes)
     }
 
@@ -102,9 +102,9 @@ mod tests {
         let free = free_bytes(&beneath).expect("statvfs");
         let mut room = SpaceWatch::new();
         assert_eq!(room.is_scarce(&beneath, 1), free < SCARCE_BYTES + 1);
-        room.unseen_bytes = 10;
+        room.unobserved_bytes = 10;
         assert!(!room.is_scarce(&beneath, 7));
-        assert_eq!(room.unseen_bytes, 3);
+        assert_eq!(room.unobserved_bytes, 3);
         assert!(room.is_scarce(&beneath, u64::MAX), "more than any disk has");
     }
 

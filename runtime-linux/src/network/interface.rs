@@ -134,17 +134,17 @@ pub fn set_address(
     address: InterfaceAddress,
     seconds: u32,
 ) -> io::Result<()> {
-    netlink.order(NEW_ADDRESS, CREATE | REPLACE, &address_body(address, Some(seconds)))
+    netlink.command(NEW_ADDRESS, CREATE | REPLACE, &address_body(address, Some(seconds)))
 }
 
 /// Sets an address without an end.
 pub fn set_address_for_ever(netlink: &mut Netlink, address: InterfaceAddress) -> io::Result<()> {
-    netlink.order(NEW_ADDRESS, CREATE | REPLACE, &address_body(address, None))
+    netlink.command(NEW_ADDRESS, CREATE | REPLACE, &address_body(address, None))
 }
 
 /// Removes an address; `false` if it was not there.
 pub fn remove_address(netlink: &mut Netlink, address: InterfaceAddress) -> io::Result<bool> {
-    match netlink.order(DELETE_ADDRESS, 0, &address_body(address, None)) {
+    match netlink.command(DELETE_ADDRESS, 0, &address_body(address, None)) {
         Ok(()) => Ok(true),
         // IPv4 and IPv6 say EADDRNOTAVAIL if the address is missing; a vanished interface says
         // ENODEV.
@@ -158,7 +158,7 @@ pub fn remove_address(netlink: &mut Netlink, address: InterfaceAddress) -> io::R
 /// Lets an interface receive frames for one more Ethernet address; one that it already receives
 /// is no error. The interface's own address stays as it is.
 pub fn add_unicast(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Result<()> {
-    match netlink.order(NEW_NEIGHBOUR, CREATE | EXCLUSIVE, &unicast_body(index, mac)) {
+    match netlink.command(NEW_NEIGHBOUR, CREATE | EXCLUSIVE, &unicast_body(index, mac)) {
         Err(error) if error.raw_os_error() == Some(libc::EEXIST) => Ok(()),
         other => other,
     }
@@ -166,7 +166,7 @@ pub fn add_unicast(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Resul
 
 /// Undoes [`add_unicast`]; an address that the interface does not receive is no error.
 pub fn remove_unicast(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Result<()> {
-    match netlink.order(DELETE_NEIGHBOUR, 0, &unicast_body(index, mac)) {
+    match netlink.command(DELETE_NEIGHBOUR, 0, &unicast_body(index, mac)) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => Ok(()),
         other => other,
     }

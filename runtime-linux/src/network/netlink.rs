@@ -67,7 +67,7 @@ impl Netlink {
     }
 
     /// Orders one change and waits until the kernel has made it or refused it.
-    pub fn order(&mut self, kind: u16, flags: u16, body: &NetlinkBody) -> io::Result<()> {
+    pub fn command(&mut self, kind: u16, flags: u16, body: &NetlinkBody) -> io::Result<()> {
         self.send(kind, flags | ACK, body)?;
         self.answers(|_, _| {}).map(drop)
     }

@@ -37,7 +37,7 @@ pub fn reset_connections(address: IpAddr) -> io::Result<u32> {
             if count > 0 && begun.elapsed() > BUDGET {
                 return Ok(count);
             }
-            match netlink.order(DESTROY, 0, &NetlinkBody::new(&request(family, &id))) {
+            match netlink.command(DESTROY, 0, &NetlinkBody::new(&request(family, &id))) {
                 Ok(()) => count += 1,
                 // It ended by itself in between.
                 Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}

@@ -26,7 +26,7 @@ use std::{
 
 use havre_core::status::VirtualIp;
 pub use havre_runtime::system::vip::{
-    AddOrder, AddressPermission, AddressSet, DuplicateDetection, VipSettings,
+    AddTicket, AddressPermission, AddressSet, DuplicateDetection, VipSettings,
 };
 pub use place::NodeAddresses;
 use thiserror::Error;
@@ -53,7 +53,7 @@ use crate::{
 /// abandoned address is gone after 2 to 3 s.
 pub const LIFETIME_S: u32 = 2;
 /// How long to wait while another host answers: its lifetime, the kernel's second, and a margin.
-const PATIENCE: Duration = Duration::from_millis(3_500);
+const WAIT_LIMIT: Duration = Duration::from_millis(3_500);
 /// Pause before asking again while somebody answers.
 const RETRY: Duration = Duration::from_millis(25);
 
@@ -181,15 +181,15 @@ impl fmt::Debug for SharedHolders {
 struct AddressTable {
     held: BTreeMap<IpAddr, HeldAddress>,
     /// Counts orders per address, so that an addition notices that it was overtaken.
-    orders: BTreeMap<IpAddr, u64>,
+    commands: BTreeMap<IpAddr, u64>,
     closing: bool,
 }
 
 impl AddressTable {
-    fn next_order(&mut self, addr: IpAddr) -> u64 {
-        let order = self.orders.entry(addr).or_insert(0);
-        *order += 1;
-        *order
+    fn next_command(&mut self, addr: IpAddr) -> u64 {
+        let command = self.commands.entry(addr).or_insert(0);
+        *command += 1;
+        *command
     }
 }
 
@@ -236,14 +236,14 @@ impl VirtualAddresses {
     ///
     /// Blocks for about 45 ms while the network is asked, up to 3.5 s while somebody answers.
     pub fn add(&self, vip: &VirtualIp) -> Result<(), VipError> {
-        self.carry_out(vip, self.order(vip.addr), DuplicateDetection::Thorough)
+        self.carry_out(vip, self.command(vip.addr), DuplicateDetection::Thorough)
     }
 
     fn wait_until_free(
         &self,
         interface: &Interface,
         vip: &VirtualIp,
-        order: u64,
+        command: u64,
         look: DuplicateDetection,
     ) -> Result<(), VipError> {
         let (addr, begun) = (vip.addr, Instant::now());
@@ -251,11 +251,11 @@ impl VirtualAddresses {
         loop {
             let claimant = detect::claimant_except(interface, addr, look, &is_friend)
                 .map_err(|error| VipError::System { addr, error })?;
-            if self.table().orders.get(&addr) != Some(&order) {
+            if self.table().commands.get(&addr) != Some(&command) {
                 return Err(VipError::Withdrawn { addr });
             }
             let Some(mac) = claimant else { return Ok(()) };
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > WAIT_LIMIT {
                 return Err(VipError::InUse { addr, mac });
             }
             std::thread::sleep(RETRY);
@@ -285,15 +285,15 @@ impl AddressSet for VirtualAddresses {
         place(&mut netlink, vip, &self.keeping.home).map(drop)
     }
 
-    fn order(&self, addr: IpAddr) -> AddOrder {
+    fn command(&self, addr: IpAddr) -> AddTicket {
         self.own.lock().unwrap_or_else(PoisonError::into_inner).insert(addr);
-        AddOrder(self.table().next_order(addr))
+        AddTicket(self.table().next_command(addr))
     }
 
     fn carry_out(
         &self,
         vip: &VirtualIp,
-        order: AddOrder,
+        command: AddTicket,
         look: DuplicateDetection,
     ) -> Result<(), VipError> {
         let addr = vip.addr;
@@ -301,20 +301,20 @@ impl AddressSet for VirtualAddresses {
         let mut netlink = Netlink::open(NetlinkFamily::Route).map_err(system)?;
         let place = place(&mut netlink, vip, &self.keeping.home)?;
         let (interface, address) = (&place.interface, place.address);
-        let AddOrder(order) = order;
+        let AddTicket(command) = command;
         let ours = interface::addresses(&mut netlink)
             .map_err(system)?
             .iter()
             .any(|a| a.addr == addr && a.index == interface.index);
         if !ours {
-            self.wait_until_free(interface, vip, order, look)?;
+            self.wait_until_free(interface, vip, command, look)?;
         }
         let reroute = self.settings.reroute.get(&addr).copied();
         let allowed = self.allowed.clone();
         let held = HeldAddress::new(vip, &place, reroute, allowed, Instant::now());
         {
             let mut table = self.table();
-            if table.orders.get(&addr) != Some(&order) {
+            if table.commands.get(&addr) != Some(&command) {
                 return Err(VipError::Withdrawn { addr });
             }
             if !self.allowed.now() {
@@ -337,7 +337,7 @@ impl AddressSet for VirtualAddresses {
         let system = |error| VipError::System { addr, error };
         // Before anything that may fail: no renewal and no pending addition may set it again.
         let mut table = self.table();
-        table.next_order(addr);
+        table.next_command(addr);
         table.held.remove(&addr);
         let mut netlink = Netlink::open(NetlinkFamily::Route).map_err(system)?;
         let places: Vec<_> = interface::addresses(&mut netlink)

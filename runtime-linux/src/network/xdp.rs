@@ -121,6 +121,22 @@ pub enum FilterError {
         /// What the kernel said.
         error: String,
     },
+    #[error("the packet filter was taken away before it was set")]
+    Cancelled,
+    #[error("too many modules with packet filters")]
+    TooManyModules,
+    #[error("no packet filter is set whose time could be extended")]
+    NotSet,
+    #[error("an interface without virtual address needs no packet filter")]
+    NoAddress,
+    #[error("{interface} is no Ethernet card: give the virtual address one in <interface>")]
+    NotEthernet { interface: String },
+    /// No interface can take the virtual address.
+    #[error(transparent)]
+    Address(#[from] super::vip::VipError),
+    /// A system call has failed, and `context` says what was being done.
+    #[error("{context}: {error}")]
+    System { context: String, error: io::Error },
 }
 
 /// How the program is attached.
@@ -306,7 +322,7 @@ impl InterfaceFilter {
             let link = XdpLink::try_from(link).map_err(|e: LinkError| chain(&e))?;
             let id = program.attach_to_link(link).map_err(|e| chain(&e))?;
             // Its own reference would detach the program when it is dropped.
-            drop_without_detaching(program, id)?;
+            drop_without_detaching(program, id).map_err(|error| chain(&*error))?;
             PinnedLink::from_pin(place).map_err(|e| chain(&e))
         })();
         match replaced {
@@ -377,10 +393,10 @@ fn program(ebpf: &mut Ebpf) -> &mut Xdp {
 fn drop_without_detaching(
     program: &mut Xdp,
     id: aya::programs::xdp::XdpLinkId,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     // The pin holds the link: closing this descriptor ends nothing.
-    let link = program.take_link(id).map_err(|error| chain(&error))?;
-    drop(FdLink::try_from(link).map_err(|error| chain(&error))?);
+    let link = program.take_link(id)?;
+    drop(FdLink::try_from(link)?);
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use std::{io, net::IpAddr, path::PathBuf, time::Duration};
 
 use havre_core::probe::Finding;
 use havre_runtime::system::{
-    probe::{CheckerKey, SystemProbes, processes::ProcessOrigin},
+    probe::{CheckerKey, ProbeError, SystemProbes, processes::ProcessOrigin},
     script::ScriptPlace,
 };
 pub use processes::signal;
@@ -64,13 +64,14 @@ impl SystemProbes for LinuxProbes {
         arg_regex: Option<&str>,
         origin: ProcessOrigin,
         programs: Option<&Self::Programs>,
-    ) -> Result<Self::Processes, String> {
+    ) -> Result<Self::Processes, ProbeError> {
         let pattern = ProcessPattern::new(name, name_regex, arg_regex)?;
         Ok(LinuxProcesses { pattern, origin, account: programs.map(ModuleScripts::account) })
     }
 
     fn service(name: &str) -> Finding {
-        service::state(name).map_or_else(Finding::Unable, |state| state.found)
+        service::state(name)
+            .map_or_else(|error| Finding::Unable(error.to_string()), |state| state.found)
     }
 
     async fn watch_service(name: String, report: impl Fn(Finding)) {

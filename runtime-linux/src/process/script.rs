@@ -214,8 +214,8 @@ impl ScriptRunner for ModuleScripts {
     }
 
     fn kill_services(&self) {
-        let services = havre_runtime::system::guard::started_services(&self.place.variables);
-        crate::process::guard::services::kill(&services);
+        let services = havre_runtime::system::watchdog::started_services(&self.place.variables);
+        crate::process::watchdog::services::kill(&services);
     }
 }
 
@@ -261,10 +261,10 @@ pub(crate) fn wait(child: &mut Child, limit: Option<Duration>) -> io::Result<Opt
 fn kill_group(child: &mut Child) {
     let group = Pid::from_child(child);
     assert_ne!(group, getpid(), "a script is never the daemon itself");
-    for (signal, patience) in [(Signal::TERM, GRACE), (Signal::KILL, GRACE)] {
+    for (signal, grace_period) in [(Signal::TERM, GRACE), (Signal::KILL, GRACE)] {
         // An error means that the group has ended.
         let _ = kill_process_group(group, signal);
-        match wait(child, Some(patience)) {
+        match wait(child, Some(grace_period)) {
             // Members that ignored SIGTERM may outlive the script itself.
             Ok(Some(_)) if signal == Signal::TERM => {}
             Ok(Some(_)) => return,

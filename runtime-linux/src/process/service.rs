@@ -4,7 +4,7 @@
 //! Without a service manager every call does nothing. Sources: sd_notify(3), systemd.service(5),
 //! systemctl(1).
 
-mod systemctl;
+pub(crate) mod systemctl;
 
 use std::{
     env, fs, io,
@@ -91,7 +91,7 @@ impl ServiceManager {
         match systemctl(&["list-jobs", "--no-legend", "--plain", "--full"], ANSWER_LIMIT) {
             Ok(jobs) => is_restarted(unit, &jobs),
             Err(error) => {
-                warn!(error, "why the daemon is to end is not known: its modules are stopped");
+                warn!(%error, "why the daemon is to end is not known: its modules are stopped");
                 false
             }
         }

@@ -2,24 +2,26 @@
 //!
 //! One thread per module owns the FUSE sessions, the stream to the peer's data path and the disk
 //! ring. It carries out [`VolumeRequest`](havre_core::effect::VolumeRequest)s and reports
-//! [`VolumeNews`](havre_core::effect::VolumeNews). What it must mark, ship and wait for is decided
+//! [`VolumeEvent`](havre_core::effect::VolumeEvent). What it must mark, ship and wait for is decided
 //! by the machines of `havre_core::replication`, and what happens to files by `havre_replication`.
 
 mod detached;
 mod elsewhere;
+mod error;
 pub mod fs;
 mod handles;
+pub mod intent_log;
 mod label;
-pub mod marklog;
 mod mounting;
+mod offline_changes;
 pub mod opening;
+mod out_of_band_writers;
 mod probe;
 mod quarantined;
 mod readonly;
 mod restrict;
 mod settings;
 mod source;
-mod strangers;
 mod target;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
@@ -28,7 +30,6 @@ mod tests;
 mod thread;
 mod trust;
 pub mod unnamed;
-mod unseen;
 pub mod uring;
 mod usable;
 mod users;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use havre_core::{
-    effect::{VolumeNews, VolumeRequest},
+    effect::{VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::NodeId,
 };
@@ -54,18 +54,18 @@ fn reads_writes_and_flushes_allocate_nothing_on_either_node() -> anyhow::Result<
         BlockSettings { link: PeerLink::plain(address, address), ..settings }
     });
     DiskImage::create(SYSTEM.open, &here.images[0], 4 << 20)?;
-    let ((source, _), (target, mut news)) =
+    let ((source, _), (target, mut event)) =
         (BlockVolume::start(here.clone())?, BlockVolume::start(there)?);
     let generation = Generation { number: 1, creator: NodeId(0), nonce: 0, origin: Origin::Forced };
-    source.order_and_wait(VolumeRequest::Serve { generation, held: false })?;
-    source.order_and_wait(VolumeRequest::Admit { peer: NodeId(1), full: false })?;
-    target.order_and_wait(VolumeRequest::Follow {
+    source.send_command_and_wait(VolumeRequest::Serve { generation, held: false })?;
+    source.send_command_and_wait(VolumeRequest::Admit { peer: NodeId(1), full: false })?;
+    target.send_command_and_wait(VolumeRequest::Follow {
         full: false,
         source: NodeId(0),
         generation,
-        keep_aside: None,
+        quarantine_as: None,
     })?;
-    while !matches!(news.blocking_recv().expect("it runs"), VolumeNews::CaughtUp { .. }) {}
+    while !matches!(event.blocking_recv().expect("it runs"), VolumeEvent::CaughtUp { .. }) {}
 
     let mut disk = IscsiInitiator::connect(&DiskAccess::read(&here.notes)?.expect("served"), 0)?;
     let (mut bytes, mut counts) = (vec![1; 1 << 20], Vec::new());

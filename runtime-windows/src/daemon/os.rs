@@ -6,9 +6,9 @@ use havre_core::{filter::FilterRequest, ids::ModuleId, time::Instant};
 use havre_runtime::{
     node::{daemon::DaemonContext, server::ServerSystem},
     system::{
-        guard::Deadlines,
         script::{ScriptLineSink, ScriptPlace, windows_tool},
         vip::{AddressPermission, VipSettings},
+        watchdog::Deadlines,
     },
 };
 use windows_sys::Win32::System::Power::{
@@ -62,15 +62,15 @@ impl ServerSystem for WindowsSystem {
         _: ModuleId,
         request: FilterRequest,
         _: Option<&Self::Addresses>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         if matches!(request, FilterRequest::Set(table) if !table.interfaces.is_empty()) {
-            return Err("Windows nodes share no address: use a load balancer".to_owned());
+            anyhow::bail!("Windows nodes share no address: use a load balancer");
         }
         Ok(())
     }
 
     /// Keeps an idle machine awake while it serves. A person can still send it to sleep.
-    fn guarded(&self, modules: &Deadlines) {
+    fn supervised(&self, modules: &Deadlines) {
         let serves = !modules.is_empty();
         if self.serves.replace(serves) != serves {
             let needed = if serves { ES_SYSTEM_REQUIRED } else { 0 };
@@ -93,7 +93,7 @@ mod tests {
     fn the_machine_is_kept_awake_only_while_it_serves() {
         let awake_after = |changes: &[&Deadlines]| {
             let system = WindowsSystem::default();
-            changes.iter().for_each(|modules| system.guarded(modules));
+            changes.iter().for_each(|modules| system.supervised(modules));
             // SAFETY: it takes only flags, and returns those from before.
             unsafe { SetThreadExecutionState(ES_CONTINUOUS) & ES_SYSTEM_REQUIRED != 0 }
         };

@@ -55,11 +55,12 @@ impl Platform for WindowsPlatform {
     async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>> {
         process::raise_thread();
         self.state_dir.get_or_init(|| context.state_dir.clone());
-        let mut guard = Command::new(std::env::current_exe().context("the path of this program")?);
+        let mut watchdog =
+            Command::new(std::env::current_exe().context("the path of this program")?);
         // Without the daemon's console, whose closing would end it too.
-        guard.creation_flags(DETACHED_PROCESS).stderr(Stdio::null());
+        watchdog.creation_flags(DETACHED_PROCESS).stderr(Stdio::null());
         let open = disk::opener(&context);
-        ServerOs::start(context, guard, open).map(Rc::new)
+        ServerOs::start(context, watchdog, open).map(Rc::new)
     }
 
     fn console(&self, context: ConsoleContext) -> Result<Option<RunningConsole>> {

@@ -94,8 +94,8 @@ fn fail() -> ! {
     std::process::exit(1)
 }
 
-fn control(order: ServiceControl) -> ServiceControlHandlerResult {
-    match order {
+fn control(command: ServiceControl) -> ServiceControlHandlerResult {
+    match command {
         ServiceControl::Stop | ServiceControl::Preshutdown => request_stop(),
         ServiceControl::Interrogate => {}
         _ => return ServiceControlHandlerResult::NotImplemented,

@@ -46,7 +46,7 @@ impl SetupMachine for WindowsMachine {
         let near = network.beside(address, None);
         let near = near.filter(|own| is_for_others(&address) && is_host(address, own.prefix));
         let Some(near) = near else { return Ok(AddressUse::Outside) };
-        let claimant = IpHelper.claimant(near.card, address, DuplicateDetection::Thorough)?;
+        let claimant = IpHelper.claimant(near.nic, address, DuplicateDetection::Thorough)?;
         Ok(claimant.map_or(AddressUse::Free, |_| AddressUse::Taken))
     }
 

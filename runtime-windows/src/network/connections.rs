@@ -61,7 +61,7 @@ pub(super) fn reset(addr: IpAddr) -> io::Result<()> {
     let IpAddr::V4(addr) = addr else { return Err(io::ErrorKind::Unsupported.into()) };
     let all = table::<MIB_TCPROW_OWNER_PID>(TCP_TABLE_OWNER_PID_CONNECTIONS)?;
     for row in all.iter().filter(|row| row.dwLocalAddr.to_ne_bytes() == addr.octets()) {
-        let order = MIB_TCPROW_LH {
+        let command = MIB_TCPROW_LH {
             Anonymous: MIB_TCPROW_LH_0 { State: MIB_TCP_STATE_DELETE_TCB },
             dwLocalAddr: row.dwLocalAddr,
             dwLocalPort: row.dwLocalPort,
@@ -70,7 +70,7 @@ pub(super) fn reset(addr: IpAddr) -> io::Result<()> {
         };
         // It fails for a connection that has ended meanwhile.
         // SAFETY: the row is only read.
-        unsafe { SetTcpEntry(&order) };
+        unsafe { SetTcpEntry(&command) };
     }
     Ok(())
 }

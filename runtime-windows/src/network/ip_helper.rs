@@ -37,7 +37,9 @@ use windows_sys::Win32::{
     },
 };
 
-use super::{AddressStanding, CardAddress, NetworkCard, NetworkPicture, NetworkStack, connections};
+use super::{
+    AddressStanding, NetworkInterface, NetworkSnapshot, NetworkStack, NicAddress, connections,
+};
 use crate::win32::{self, bytes_of, from_wide, status};
 
 const LIBRARY: &str = "iphlpapi.dll";
@@ -65,17 +67,17 @@ macro_rules! rows {
 pub(crate) struct IpHelper;
 
 impl NetworkStack for IpHelper {
-    fn read(&self) -> io::Result<NetworkPicture> {
-        let addresses: Vec<_> = rows!(GetUnicastIpAddressTable)?.iter().map(card_address).collect();
-        let mut indices: Vec<u32> = addresses.iter().map(|address| address.card).collect();
+    fn read(&self) -> io::Result<NetworkSnapshot> {
+        let addresses: Vec<_> = rows!(GetUnicastIpAddressTable)?.iter().map(nic_address).collect();
+        let mut indices: Vec<u32> = addresses.iter().map(|address| address.nic).collect();
         indices.sort_unstable();
         indices.dedup();
-        Ok(NetworkPicture { cards: indices.into_iter().flat_map(card).collect(), addresses })
+        Ok(NetworkSnapshot { nics: indices.into_iter().flat_map(nic).collect(), addresses })
     }
 
     fn claimant(
         &self,
-        card: u32,
+        nic: u32,
         addr: IpAddr,
         look: DuplicateDetection,
     ) -> io::Result<Option<String>> {
@@ -83,14 +85,14 @@ impl NetworkStack for IpHelper {
             DuplicateDetection::Thorough => LISTEN_THOROUGH,
             DuplicateDetection::Quick => LISTEN_QUICK,
         };
-        Ok(resolve(card, addr, None)?.recv_timeout(listen).ok())
+        Ok(resolve(nic, addr, None)?.recv_timeout(listen).ok())
     }
 
-    fn add(&self, address: CardAddress) -> io::Result<()> {
+    fn add(&self, address: NicAddress) -> io::Result<()> {
         status(change(c"CreateUnicastIpAddressEntry", address)?)
     }
 
-    fn remove(&self, address: CardAddress) -> io::Result<()> {
+    fn remove(&self, address: NicAddress) -> io::Result<()> {
         match change(c"DeleteUnicastIpAddressEntry", address)? {
             ERROR_NOT_FOUND => Ok(()),
             code => status(code),
@@ -99,7 +101,7 @@ impl NetworkStack for IpHelper {
 
     /// Whoever hears a request corrects what it knows of the sender (RFC 826, "Packet Reception").
     /// So the address asks for itself and for the routers of its card.
-    fn announce(&self, CardAddress { card, addr, .. }: CardAddress) -> io::Result<()> {
+    fn announce(&self, NicAddress { nic, addr, .. }: NicAddress) -> io::Result<()> {
         if let IpAddr::V4(own) = addr {
             let own = u32::from_ne_bytes(own.octets());
             thread::Builder::new().spawn(move || {
@@ -110,10 +112,10 @@ impl NetworkStack for IpHelper {
             })?;
         }
         let routes = rows!(GetIpForwardTable2)?;
-        let routes = routes.iter().filter(|route| route.InterfaceIndex == card);
+        let routes = routes.iter().filter(|route| route.InterfaceIndex == nic);
         let mut routers: BTreeSet<_> = routes.map(|route| ip_of(&route.NextHop)).collect();
         routers.retain(|router| !router.is_unspecified() && router.is_ipv4() == addr.is_ipv4());
-        routers.into_iter().try_for_each(|router| resolve(card, router, Some(addr)).map(drop))
+        routers.into_iter().try_for_each(|router| resolve(nic, router, Some(addr)).map(drop))
     }
 
     fn reset_connections(&self, addr: IpAddr) -> io::Result<()> {
@@ -121,35 +123,35 @@ impl NetworkStack for IpHelper {
     }
 }
 
-fn card(index: u32) -> io::Result<NetworkCard> {
+fn nic(index: u32) -> io::Result<NetworkInterface> {
     let mut row = MIB_IF_ROW2 { InterfaceIndex: index, ..Default::default() };
     // SAFETY: the row names the card, and is filled in.
     status(unsafe { GetIfEntry2(&mut row) })?;
-    Ok(NetworkCard {
+    Ok(NetworkInterface {
         index,
         name: from_wide(&row.Alias),
         has_link: row.OperStatus == IfOperStatusUp,
     })
 }
 
-fn card_address(row: &MIB_UNICASTIPADDRESS_ROW) -> CardAddress {
+fn nic_address(row: &MIB_UNICASTIPADDRESS_ROW) -> NicAddress {
     let standing = match row.DadState {
         state if state == IpDadStateTentative => AddressStanding::Tentative,
         state if state == IpDadStateDuplicate => AddressStanding::Duplicate,
         _ => AddressStanding::Usable,
     };
-    let (card, prefix) = (row.InterfaceIndex, row.OnLinkPrefixLength);
-    CardAddress { card, addr: ip_of(&row.Address), prefix, standing }
+    let (nic, prefix) = (row.InterfaceIndex, row.OnLinkPrefixLength);
+    NicAddress { nic, addr: ip_of(&row.Address), prefix, standing }
 }
 
 /// Calls one of the two functions that take the row of an address; returns its code.
-fn change(function: &CStr, address: CardAddress) -> io::Result<u32> {
+fn change(function: &CStr, address: NicAddress) -> io::Result<u32> {
     type Change = extern "system" fn(&MIB_UNICASTIPADDRESS_ROW) -> u32;
     // SAFETY: both functions have this type.
     let change: Change = unsafe { win32::optional(LIBRARY, function) }?;
     Ok(change(&MIB_UNICASTIPADDRESS_ROW {
         Address: socket_address(address.addr),
-        InterfaceIndex: address.card,
+        InterfaceIndex: address.nic,
         OnLinkPrefixLength: address.prefix,
         PrefixOrigin: IpPrefixOriginManual,
         SuffixOrigin: IpSuffixOriginManual,
@@ -163,7 +165,7 @@ fn change(function: &CStr, address: CardAddress) -> io::Result<u32> {
 }
 
 /// Asks the network for an Ethernet address, whatever Windows remembers.
-fn resolve(card: u32, addr: IpAddr, from: Option<IpAddr>) -> io::Result<Receiver<String>> {
+fn resolve(nic: u32, addr: IpAddr, from: Option<IpAddr>) -> io::Result<Receiver<String>> {
     type Resolve = extern "system" fn(&mut MIB_IPNET_ROW2, Option<&SOCKADDR_INET>) -> u32;
     // SAFETY: this is the function's type.
     let ask: Resolve = unsafe { win32::optional(LIBRARY, c"ResolveIpNetEntry2") }?;
@@ -171,7 +173,7 @@ fn resolve(card: u32, addr: IpAddr, from: Option<IpAddr>) -> io::Result<Receiver
     thread::Builder::new().spawn(move || {
         let mut row = MIB_IPNET_ROW2 {
             Address: socket_address(addr),
-            InterfaceIndex: card,
+            InterfaceIndex: nic,
             ..Default::default()
         };
         let code = ask(&mut row, from.map(socket_address).as_ref());
@@ -212,11 +214,11 @@ pub(crate) fn changes() -> &'static Notify {
         CHANGES.notify_waiters();
     }
     SUBSCRIBED.call_once(|| {
-        let [cards, addresses] = &mut [null_mut(); 2];
+        let [nics, addresses] = &mut [null_mut(); 2];
         // SAFETY: the callback uses nothing that ever ends, so it is never cancelled.
         let codes = unsafe {
             [
-                NotifyIpInterfaceChange(AF_UNSPEC, Some(changed), null(), false, cards),
+                NotifyIpInterfaceChange(AF_UNSPEC, Some(changed), null(), false, nics),
                 NotifyUnicastIpAddressChange(AF_UNSPEC, Some(changed), null(), false, addresses),
             ]
         };
@@ -242,6 +244,6 @@ mod tests {
     fn an_address_on_a_card_that_does_not_exist_is_an_error() {
         let loopback = IpHelper.read().expect("read").find([127, 0, 0, 1].into()).expect("set");
         assert_eq!(loopback.prefix, 8);
-        IpHelper.add(CardAddress { card: 0xff_fffe, ..loopback }).expect_err("no such card");
+        IpHelper.add(NicAddress { nic: 0xff_fffe, ..loopback }).expect_err("no such card");
     }
 }

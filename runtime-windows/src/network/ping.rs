@@ -83,11 +83,11 @@ fn echoes(target: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::PATIENCE;
+    use crate::testing::WAIT_LIMIT;
 
     #[test]
     fn this_machine_answers_and_nobody_does_not() {
-        assert!(any_answers(&[[127, 0, 0, 1].into()], PATIENCE));
-        assert!(!any_answers(&[], PATIENCE));
+        assert!(any_answers(&[[127, 0, 0, 1].into()], WAIT_LIMIT));
+        assert!(!any_answers(&[], WAIT_LIMIT));
     }
 }

@@ -21,14 +21,14 @@ use std::{
 
 use havre_core::status::VirtualIp;
 use havre_runtime::system::vip::{
-    AddOrder, AddressSet, DuplicateDetection, REPETITIONS, VipSettings,
+    AddTicket, AddressSet, DuplicateDetection, REPETITIONS, VipSettings,
 };
 use tracing::{info, warn};
 
-use crate::network::{AddressStanding, CardAddress, NetworkStack};
+use crate::network::{AddressStanding, NetworkStack, NicAddress};
 
 /// How long another host may go on answering, and Windows may look for one.
-const PATIENCE: Duration = Duration::from_secs(4);
+const WAIT_LIMIT: Duration = Duration::from_secs(4);
 const RETRY: Duration = Duration::from_millis(50);
 /// Longest time between two looks at a held address.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -40,22 +40,22 @@ struct SharedAddresses<N> {
     settings: VipSettings,
     allowed: Box<dyn Fn() -> bool + Send + Sync>,
     /// Locked while an address is set or removed, so that nothing undoes a removal.
-    orders: Mutex<LatestOrders>,
+    commands: Mutex<LatestCommands>,
 }
 
-type LatestOrders = BTreeMap<IpAddr, LatestOrder>;
+type LatestCommands = BTreeMap<IpAddr, LatestCommand>;
 
 #[derive(Default)]
-struct LatestOrder {
+struct LatestCommand {
     number: u64,
     /// While the address is held: asks its thread to announce it, and ends the thread when dropped.
     keeper: Option<Sender<()>>,
 }
 
-fn next_order(orders: &mut LatestOrders, addr: IpAddr) -> AddOrder {
-    let latest = orders.entry(addr).or_default();
-    *latest = LatestOrder { number: latest.number + 1, keeper: None };
-    AddOrder(latest.number)
+fn next_command(commands: &mut LatestCommands, addr: IpAddr) -> AddTicket {
+    let latest = commands.entry(addr).or_default();
+    *latest = LatestCommand { number: latest.number + 1, keeper: None };
+    AddTicket(latest.number)
 }
 
 fn in_use(evidence: &str) -> io::Error {
@@ -72,59 +72,74 @@ impl<N: NetworkStack> ModuleAddresses<N> {
         allowed: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         let allowed = Box::new(allowed);
-        Self(Arc::new(SharedAddresses { stack, settings, allowed, orders: Mutex::default() }))
+        Self(Arc::new(SharedAddresses { stack, settings, allowed, commands: Mutex::default() }))
     }
 
-    pub(crate) fn add(&self, vip: &VirtualIp) -> Result<(), String> {
-        self.carry_out(vip, self.order(vip.addr), DuplicateDetection::Thorough)
+    pub(crate) fn add(&self, vip: &VirtualIp) -> Result<(), WindowsVipError> {
+        self.carry_out(vip, self.command(vip.addr), DuplicateDetection::Thorough)
     }
 
-    fn hold(&self, vip: &VirtualIp, order: AddOrder, look: DuplicateDetection) -> io::Result<()> {
-        self.0.set(vip, order, look)?;
+    fn hold(
+        &self,
+        vip: &VirtualIp,
+        command: AddTicket,
+        look: DuplicateDetection,
+    ) -> io::Result<()> {
+        self.0.set(vip, command, look)?;
         self.0.await_usable(vip.addr)?;
         let (keeper, wishes) = channel();
-        self.0.still_wanted(vip.addr, order)?.entry(vip.addr).or_default().keeper = Some(keeper);
+        self.0.still_wanted(vip.addr, command)?.entry(vip.addr).or_default().keeper = Some(keeper);
         let (shared, vip) = (Arc::clone(&self.0), vip.clone());
         let thread = thread::Builder::new().name("vip-keeper".to_owned());
-        thread.spawn(move || shared.keep(&vip, order, &wishes)).map(drop)
+        thread.spawn(move || shared.keep(&vip, command, &wishes)).map(drop)
     }
 }
 
-impl<N: NetworkStack> AddressSet for ModuleAddresses<N> {
-    type Error = String;
+/// Why a virtual IP address cannot be added or removed.
+#[derive(Debug, thiserror::Error)]
+pub enum WindowsVipError {
+    #[error("{addr}: {error}")]
+    Failed { addr: IpAddr, error: io::Error },
+    /// Adding the address has failed, and so has removing it again.
+    #[error("{addr}: {error}; and {second}")]
+    NotRemoved { addr: IpAddr, error: io::Error, second: io::Error },
+}
 
-    fn look(&self, vip: &VirtualIp) -> Result<(), String> {
+impl<N: NetworkStack> AddressSet for ModuleAddresses<N> {
+    type Error = WindowsVipError;
+
+    fn look(&self, vip: &VirtualIp) -> Result<(), WindowsVipError> {
         let place = self.0.stack.read().and_then(|network| network.place(vip));
-        place.map(drop).map_err(|error| format!("{}: {error}", vip.addr))
+        place.map(drop).map_err(|error| WindowsVipError::Failed { addr: vip.addr, error })
     }
 
-    fn order(&self, addr: IpAddr) -> AddOrder {
-        next_order(&mut self.0.orders(), addr)
+    fn command(&self, addr: IpAddr) -> AddTicket {
+        next_command(&mut self.0.commands(), addr)
     }
 
     fn carry_out(
         &self,
         vip: &VirtualIp,
-        order: AddOrder,
+        command: AddTicket,
         look: DuplicateDetection,
-    ) -> Result<(), String> {
+    ) -> Result<(), WindowsVipError> {
         let addr = vip.addr;
-        let Err(error) = self.hold(vip, order, look) else { return Ok(()) };
+        let Err(error) = self.hold(vip, command, look) else { return Ok(()) };
         // After a later order, what is set is that one's.
-        match self.0.still_latest(addr, order).map(|_locked| self.0.unset(addr)) {
-            Ok(Err(second)) => Err(format!("{addr}: {error}; and {second}")),
-            _ => Err(format!("{addr}: {error}")),
+        match self.0.still_latest(addr, command).map(|_locked| self.0.unset(addr)) {
+            Ok(Err(second)) => Err(WindowsVipError::NotRemoved { addr, error, second }),
+            _ => Err(WindowsVipError::Failed { addr, error }),
         }
     }
 
-    fn remove(&self, addr: IpAddr) -> Result<bool, String> {
-        let mut orders = self.0.orders();
-        next_order(&mut orders, addr);
-        self.0.unset(addr).map_err(|error| format!("{addr}: {error}"))
+    fn remove(&self, addr: IpAddr) -> Result<bool, WindowsVipError> {
+        let mut commands = self.0.commands();
+        next_command(&mut commands, addr);
+        self.0.unset(addr).map_err(|error| WindowsVipError::Failed { addr, error })
     }
 
     fn announce(&self, addr: IpAddr) {
-        if let Some(LatestOrder { keeper: Some(keeper), .. }) = self.0.orders().get(&addr) {
+        if let Some(LatestCommand { keeper: Some(keeper), .. }) = self.0.commands().get(&addr) {
             // Its thread ends only with this sender.
             let _ = keeper.send(());
         }
@@ -134,8 +149,8 @@ impl<N: NetworkStack> AddressSet for ModuleAddresses<N> {
 impl<N: NetworkStack> Drop for ModuleAddresses<N> {
     /// Removes every address that is still held.
     fn drop(&mut self) {
-        let orders = std::mem::take(&mut *self.0.orders());
-        let held = orders.into_iter().filter(|(_, latest)| latest.keeper.is_some());
+        let commands = std::mem::take(&mut *self.0.commands());
+        let held = commands.into_iter().filter(|(_, latest)| latest.keeper.is_some());
         for error in held.filter_map(|(addr, _)| self.0.unset(addr).err()) {
             warn!(%error, "a virtual address could not be removed");
         }
@@ -143,49 +158,49 @@ impl<N: NetworkStack> Drop for ModuleAddresses<N> {
 }
 
 impl<N: NetworkStack> SharedAddresses<N> {
-    fn orders(&self) -> MutexGuard<'_, LatestOrders> {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+    fn commands(&self) -> MutexGuard<'_, LatestCommands> {
+        self.commands.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn still_latest(
         &self,
         addr: IpAddr,
-        order: AddOrder,
-    ) -> io::Result<MutexGuard<'_, LatestOrders>> {
-        let orders = self.orders();
-        let stands = orders.get(&addr).is_some_and(|latest| latest.number == order.0);
-        stands.then_some(orders).ok_or_else(|| io::Error::other("removed before it was set"))
+        command: AddTicket,
+    ) -> io::Result<MutexGuard<'_, LatestCommands>> {
+        let commands = self.commands();
+        let stands = commands.get(&addr).is_some_and(|latest| latest.number == command.0);
+        stands.then_some(commands).ok_or_else(|| io::Error::other("removed before it was set"))
     }
 
     fn still_wanted(
         &self,
         addr: IpAddr,
-        order: AddOrder,
-    ) -> io::Result<MutexGuard<'_, LatestOrders>> {
+        command: AddTicket,
+    ) -> io::Result<MutexGuard<'_, LatestCommands>> {
         const LATE: &str = "this daemon stood still for too long; another node may have taken over";
-        let orders = self.still_latest(addr, order)?;
-        (self.allowed)().then_some(orders).ok_or_else(|| io::Error::other(LATE))
+        let commands = self.still_latest(addr, command)?;
+        (self.allowed)().then_some(commands).ok_or_else(|| io::Error::other(LATE))
     }
 
-    fn set(&self, vip: &VirtualIp, order: AddOrder, look: DuplicateDetection) -> io::Result<()> {
+    fn set(&self, vip: &VirtualIp, command: AddTicket, look: DuplicateDetection) -> io::Result<()> {
         let (addr, begun, network) = (vip.addr, Instant::now(), self.stack.read()?);
         if network.find(addr).is_some() {
             return Ok(());
         }
         let place = network.place(vip)?;
         loop {
-            let claimant = self.stack.claimant(place.card, addr, look)?;
-            let locked = self.still_wanted(addr, order)?;
+            let claimant = self.stack.claimant(place.nic, addr, look)?;
+            let locked = self.still_wanted(addr, command)?;
             match claimant {
                 None => break self.stack.add(place)?,
-                Some(mac) if begun.elapsed() > PATIENCE => {
+                Some(mac) if begun.elapsed() > WAIT_LIMIT => {
                     return Err(in_use(&format!("Ethernet address {mac}")));
                 }
                 Some(_) => drop(locked),
             }
             thread::sleep(RETRY);
         }
-        info!(%addr, prefix = place.prefix, card = place.card, "virtual address set");
+        info!(%addr, prefix = place.prefix, nic = place.nic, "virtual address set");
         Ok(())
     }
 
@@ -198,7 +213,7 @@ impl<N: NetworkStack> SharedAddresses<N> {
                 Some(AddressStanding::Duplicate) => {
                     return Err(in_use("Windows reports a conflict"));
                 }
-                Some(AddressStanding::Tentative) if begun.elapsed() < PATIENCE => {
+                Some(AddressStanding::Tentative) if begun.elapsed() < WAIT_LIMIT => {
                     thread::sleep(RETRY)
                 }
                 _ => return Ok(()),
@@ -231,21 +246,21 @@ impl<N: NetworkStack> SharedAddresses<N> {
     }
 
     /// Where a held address reaches the network now. One that is gone is set again.
-    fn look_after(&self, vip: &VirtualIp, order: AddOrder) -> io::Result<Option<CardAddress>> {
+    fn look_after(&self, vip: &VirtualIp, command: AddTicket) -> io::Result<Option<NicAddress>> {
         let network = self.stack.read()?;
         let Some(address) = network.find(vip.addr) else {
-            return self.set(vip, order, DuplicateDetection::Thorough).map(|()| None);
+            return self.set(vip, command, DuplicateDetection::Thorough).map(|()| None);
         };
-        let works = address.standing == AddressStanding::Usable && network.has_link(address.card);
-        Ok((works && self.still_wanted(vip.addr, order).is_ok()).then_some(address))
+        let works = address.standing == AddressStanding::Usable && network.has_link(address.nic);
+        Ok((works && self.still_wanted(vip.addr, command).is_ok()).then_some(address))
     }
 
-    fn keep(&self, vip: &VirtualIp, order: AddOrder, wishes: &Receiver<()>) {
+    fn keep(&self, vip: &VirtualIp, command: AddTicket, wishes: &Receiver<()>) {
         let (mut first, mut due) = (Instant::now(), Duration::ZERO);
         let (mut announced, mut trouble) = (None, None);
         loop {
             let done =
-                self.look_after(vip, order).inspect_err(|_| announced = None).and_then(|place| {
+                self.look_after(vip, command).inspect_err(|_| announced = None).and_then(|place| {
                     if std::mem::replace(&mut announced, place) != place {
                         (first, due) = (Instant::now(), Duration::ZERO);
                     }

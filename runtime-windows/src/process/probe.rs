@@ -10,7 +10,7 @@ use havre_core::probe::Finding;
 use havre_runtime::{
     node::server::on_a_thread,
     system::{
-        probe::{CheckerKey, SystemProbes, processes::ProcessOrigin},
+        probe::{CheckerKey, ProbeError, SystemProbes, processes::ProcessOrigin},
         script::ScriptPlace,
     },
 };
@@ -20,7 +20,7 @@ use self::{
     processes::WindowsProcesses,
     program::{ProgramKind, RunningPrograms},
 };
-use crate::network::{self, AddressStanding, IpHelper, NetworkPicture, NetworkStack, ping};
+use crate::network::{self, AddressStanding, IpHelper, NetworkSnapshot, NetworkStack, ping};
 
 #[derive(Debug, Default)]
 pub(crate) struct WindowsProbes(RunningPrograms);
@@ -68,7 +68,7 @@ impl SystemProbes for WindowsProbes {
         arg_regex: Option<&str>,
         origin: ProcessOrigin,
         _: Option<&ScriptPlace>,
-    ) -> Result<WindowsProcesses, String> {
+    ) -> Result<WindowsProcesses, ProbeError> {
         WindowsProcesses::new(name, name_regex, arg_regex, origin)
     }
 
@@ -83,9 +83,9 @@ impl SystemProbes for WindowsProbes {
     fn link_of(addr: IpAddr) -> Finding {
         on_network(|network| {
             let near = network.find(addr).or_else(|| network.beside(addr, None));
-            match near.and_then(|near| network.card(near.card)) {
-                Some(card) if card.has_link => Finding::Up,
-                Some(card) => Finding::Down(format!("{} has no link", card.name)),
+            match near.and_then(|near| network.nic(near.nic)) {
+                Some(nic) if nic.has_link => Finding::Up,
+                Some(nic) => Finding::Down(format!("{} has no link", nic.name)),
                 None => Finding::Unable(format!("no network card has {addr} or its network")),
             }
         })
@@ -120,7 +120,7 @@ impl SystemProbes for WindowsProbes {
     }
 }
 
-fn on_network(judge: impl FnOnce(NetworkPicture) -> Finding) -> Finding {
+fn on_network(judge: impl FnOnce(NetworkSnapshot) -> Finding) -> Finding {
     IpHelper.read().map_or_else(|error| Finding::Unable(format!("network cards: {error}")), judge)
 }
 

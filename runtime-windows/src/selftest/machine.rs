@@ -29,7 +29,7 @@ use windows_sys::{
     },
 };
 
-use super::{PATIENCE, TICK, report::not_tried};
+use super::{TICK, WAIT_LIMIT, report::not_tried};
 use crate::{
     daemon::clock,
     network::{IpHelper, NetworkStack, vip::ModuleAddresses},
@@ -101,8 +101,8 @@ pub(super) fn clock_over_sleep(is_wanted: bool) -> Result<String> {
     if !is_wanted {
         return not_tried("give --sleep");
     }
-    eprintln!("  within {PATIENCE:?}, put this machine to sleep or save it, for a minute");
-    let mut ticks = (0..PATIENCE.div_duration_f32(TICK) as u32).map(|_| timed(TICK));
+    eprintln!("  within {WAIT_LIMIT:?}, put this machine to sleep or save it, for a minute");
+    let mut ticks = (0..WAIT_LIMIT.div_duration_f32(TICK) as u32).map(|_| timed(TICK));
     let sleep = ticks.find(|(_, [least, _])| *least > SLEEP_MIN);
     sleep.map_or_else(|| not_tried("the machine did not sleep"), agree)
 }
@@ -131,7 +131,7 @@ pub(super) fn jobs() -> Result<String> {
         Ok(all.filter(|it| it.name.eq_ignore_ascii_case("cmd.exe")).count())
     };
     while scripts()? < 2 {
-        ensure!(begun.elapsed() < PATIENCE, "the child of a script is not in its job");
+        ensure!(begun.elapsed() < WAIT_LIMIT, "the child of a script is not in its job");
         std::thread::sleep(TICK);
     }
     job.kill()?;

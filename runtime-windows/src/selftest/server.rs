@@ -17,7 +17,7 @@ use havre_runtime::{
     volume::block::{BlockBuffer, BlockSettings, BlockVolume, DiskAccess, DiskImage},
 };
 
-use super::{PATIENCE, TICK, report::not_tried};
+use super::{TICK, WAIT_LIMIT, report::not_tried};
 use crate::storage::{
     disk::place::DiskPlace,
     image::{SYSTEM, resident::ResidentMemory},
@@ -49,7 +49,7 @@ pub(super) fn serve(dir: &Path) -> Result<()> {
     settings.iscsi_port = DiskAccess::read(&settings.notes)?.map_or(0, |it| it.portal.port());
     // The port of a killed process may outlive it.
     let (begun, portal) = (Instant::now(), (Ipv4Addr::LOCALHOST, settings.iscsi_port));
-    while TcpListener::bind(portal).is_err() && begun.elapsed() < PATIENCE {
+    while TcpListener::bind(portal).is_err() && begun.elapsed() < WAIT_LIMIT {
         std::thread::sleep(TICK);
     }
     let _serving = (ResidentMemory::reserve(), BlockVolume::serve_alone(settings)?);

@@ -52,7 +52,7 @@ pub(crate) fn opener(context: &DaemonContext) -> DataPathOpener<WindowsVolume> {
         }
         let settings = BlockSettings::of(&state_dir, module, links.of(module)?, image::SYSTEM);
         let (inbox, id) = (inbox.clone(), module.id);
-        let tell = move |news| inbox.volume_news(id, news);
+        let tell = move |event| inbox.volume_event(id, event);
         settings.map(|it| WindowsVolume::start(it, Arc::new(NativeDisks), tell)).transpose()
     };
     Box::new(move |module| open(module).map_err(|error| format!("{error:#}")))

@@ -8,7 +8,11 @@ use std::{
     time::Duration,
 };
 
-use havre_core::{effect::ModuleOrder, filter::explain::PacketQuestion, status::ModuleStatus};
+use havre_core::{
+    effect::ModuleCommand,
+    filter::explain::PacketQuestion,
+    status::{ModuleStatus, Refusal, RefusalCode},
+};
 use http_body_util::Full;
 use hyper::{Method, Request, body::Bytes};
 use serde::{Serialize, de::DeserializeOwned};
@@ -20,9 +24,9 @@ use self::checks::named;
 use super::{
     ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict, NodeDescription, NodeNames,
     NodeSnapshot, RemovedModule, StagedConfiguration,
-    configuration::patience,
+    command::{flags_of, word_of},
+    configuration::grace_period,
     local,
-    order::{flags_of, word_of},
     remote::{ExchangeError, exchange},
 };
 use crate::{
@@ -47,11 +51,18 @@ pub enum ClientError {
     #[error("{}: permission denied; run the command as {ROOT}", .0.display())]
     Forbidden(PathBuf),
     #[error("{0}")]
-    Refused(String),
+    Refused(Refusal),
     #[error("the havre daemon does not answer: see `{}`", SHOW_TRACE)]
     Silent,
     #[error("the havre daemon answers something else ({0}): update it, if its release is older")]
     Unusable(String),
+}
+
+impl ClientError {
+    /// The code, if the daemon has refused the request.
+    pub const fn code(&self) -> Option<RefusalCode> {
+        if let Self::Refused(refusal) = self { Some(refusal.code) } else { None }
+    }
 }
 
 /// Why a node is sent a configuration.
@@ -122,7 +133,8 @@ impl AdminClient {
     pub async fn module_status(&self, name: &str) -> Result<ModuleStatus, ClientError> {
         let found = self.status().await?.node.modules.into_iter().find(|one| one.name == name);
         found.ok_or_else(|| {
-            ClientError::Refused(format!("module \"{name}\" is not configured there"))
+            let text = format!("module \"{name}\" is not configured there");
+            ClientError::Refused(Refusal::new(RefusalCode::UnknownModule, text))
         })
     }
 
@@ -140,10 +152,10 @@ impl AdminClient {
     pub async fn give(
         &self,
         module: &str,
-        order: ModuleOrder,
+        command: ModuleCommand,
         by: Option<&str>,
     ) -> Result<(), ClientError> {
-        let (word, (full, force), by) = (word_of(order), flags_of(order), named("&by=", by));
+        let (word, (full, force), by) = (word_of(command), flags_of(command), named("&by=", by));
         let path = format!("/api/v1/modules/{module}/{word}?full={full}&force={force}{by}");
         self.request(Method::POST, &path).await.map(drop)
     }
@@ -268,7 +280,7 @@ impl AdminClient {
         path: &str,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        match timeout(patience(path, REQUEST_TIMEOUT), self.ask(method, path, body)).await {
+        match timeout(grace_period(path, REQUEST_TIMEOUT), self.ask(method, path, body)).await {
             Ok(answer) => answer,
             Err(_) => Err(ClientError::Silent),
         }
@@ -302,7 +314,7 @@ impl AdminClient {
             return Ok(answer.body);
         }
         match serde_json::from_slice::<ErrorReply>(&answer.body) {
-            Ok(problem) => Err(ClientError::Refused(problem.error)),
+            Ok(problem) => Err(ClientError::Refused(problem.into())),
             Err(_) => Err(unusable(&answer.status)),
         }
     }

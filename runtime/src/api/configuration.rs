@@ -21,7 +21,7 @@ use axum::{
     http::StatusCode,
     routing::{get, post},
 };
-use havre_core::status::{ModuleStatus, Phase, State as ModuleState};
+use havre_core::status::{ModuleStatus, Phase, Refusal, RefusalCode, State as ModuleState};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -42,13 +42,9 @@ use crate::{
 /// Longest time that the scripts of one request take: `apply` runs two.
 pub(super) const SCRIPTS_LIMIT: Duration = SETUP_LIMIT.saturating_mul(2);
 
-/// Words of the refusals that a stop of the module would end. Nodes of all releases use them.
-pub(super) const NEEDS_STOP: &str = "such a change needs a stop";
-pub(super) const UNSETTLED: &str = "try again when it has settled";
-
 /// How long to wait for an answer: `usual`, and longer for the requests of this file, which may run
 /// scripts first.
-pub(super) fn patience(path: &str, usual: Duration) -> Duration {
+pub(super) fn grace_period(path: &str, usual: Duration) -> Duration {
     if path.starts_with("/api/v1/configurations/") { usual + SCRIPTS_LIMIT } else { usual }
 }
 
@@ -77,14 +73,16 @@ where
     T: Send + 'static,
     W: FnOnce(&ModuleFolders, &ClusterMembership) -> Result<T, ModuleError> + Send + 'static,
 {
-    let conflict = |text: String| RefusedRequest(StatusCode::CONFLICT, text);
+    let conflict = |text: String| RefusedRequest::new(StatusCode::CONFLICT, text);
     let done = tokio::task::spawn_blocking(move || {
         let membership = ClusterMembership::load(&state_dir).map_err(|error| error.to_string())?;
         work(&ModuleFolders::of(&state_dir), &membership).map_err(|error| error.to_string())
     });
     match done.await {
         Ok(result) => result.map_err(conflict),
-        Err(error) => Err(RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
+        Err(error) => {
+            Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+        }
     }
 }
 
@@ -107,14 +105,15 @@ async fn stage(
         Some(refusal) => Err(refusal),
         None => {
             let report = run_scripts(&api, &outlook.module, &[SetupScript::Confcheck]).await?;
-            report.complaint().map_or(Ok(report.lines), Err)
+            let refusal = report.complaint().map(|text| Refusal::new(RefusalCode::Conflict, text));
+            refusal.map_or(Ok(report.lines), Err)
         }
     };
     if query.trial || checked.is_err() {
         with_modules(api.state_dir.clone(), move |modules, _| modules.unstage(&name)).await?;
     }
     Ok(Json(StagedConfiguration {
-        findings: checked.map_err(|refusal| RefusedRequest(StatusCode::CONFLICT, refusal))?,
+        findings: checked?,
         signature: outlook.module.signature,
         revision: outlook.module.revision,
         active: outlook.active,
@@ -125,16 +124,18 @@ async fn stage(
 }
 
 /// Why a module that runs cannot take the configuration now.
-fn untimely(outlook: &ConfigurationPreview, running: &ModuleStatus) -> Option<String> {
+fn untimely(outlook: &ConfigurationPreview, running: &ModuleStatus) -> Option<Refusal> {
     let ModuleStatus { name, state, phase, .. } = running;
     if outlook.needs_stop {
         let changes = outlook.changes.iter().filter(|change| !change.live);
         let changes: String = changes.map(|change| format!("\n    {change}")).collect();
         let how = format!("havre -H \"*\" shutdown -m {name}");
-        return Some(format!("{NEEDS_STOP}; stop first: {name} ({how}){changes}"));
+        let text = format!("such a change needs a stop; stop first: {name} ({how}){changes}");
+        return Some(Refusal::new(RefusalCode::NeedsStop, text));
     }
+    let text = format!("the module is {state} {phase}: try again when it has settled, or stop it");
     (*phase == Phase::Transient || *state == ModuleState::Wait)
-        .then(|| format!("the module is {state} {phase}: {UNSETTLED}, or stop it"))
+        .then(|| Refusal::new(RefusalCode::NotReady, text))
 }
 
 async fn apply(
@@ -169,8 +170,9 @@ async fn run_scripts(
     let (state_dir, own) = (api.state_dir.clone(), module.clone());
     let run = tokio::task::spawn_blocking(move || setup::run(&state_dir, &own, scripts));
     let report = run.await;
-    let report = report
-        .map_err(|error| RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let report = report.map_err(|error| {
+        RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+    })?;
     for line in report.lines.iter().chain(&report.failure) {
         // The caller gets the output too, so a lost log entry does no harm.
         let _ = api.log.write(&module.name, LogEntry::of_script(line));
@@ -186,7 +188,7 @@ async fn deconfig(
     let status = api.inbox.status().await?;
     if status.modules.iter().any(|m| m.name == name && m.state != ModuleState::Stop) {
         let text = format!("stop it first: havre stop -m {name}");
-        return Err(RefusedRequest(StatusCode::CONFLICT, text));
+        return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
     }
     let own = name.clone();
     let module = with_modules(api.state_dir.clone(), move |modules, membership| {
@@ -231,8 +233,8 @@ mod tests {
     #[test]
     fn only_requests_that_may_run_scripts_have_more_time() {
         let usual = Duration::from_secs(1);
-        assert!(patience("/api/v1/configurations/db/apply", usual) > SCRIPTS_LIMIT);
+        assert!(grace_period("/api/v1/configurations/db/apply", usual) > SCRIPTS_LIMIT);
         let of_a_module_of_that_name = "/api/v1/modules/configurations/log";
-        assert_eq!(patience(of_a_module_of_that_name, usual), usual);
+        assert_eq!(grace_period(of_a_module_of_that_name, usual), usual);
     }
 }

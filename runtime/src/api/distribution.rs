@@ -6,13 +6,12 @@
 
 mod same;
 
-use havre_core::ids::ModuleId;
+use havre_core::{ids::ModuleId, status::RefusalCode};
 use thiserror::Error;
 
 use super::{
     StagedConfiguration,
     client::{AdminClient, ClientError, StagePurpose},
-    configuration::{NEEDS_STOP, UNSETTLED},
 };
 use crate::{packages::setup::SetupReport, system::host::HostSystem};
 
@@ -78,8 +77,8 @@ impl NodeObjection {
     }
 
     fn ends_with_a_stop(&self) -> bool {
-        matches!(&self.cause, ObjectionCause::Request(ClientError::Refused(text))
-            if text.contains(NEEDS_STOP) || text.contains(UNSETTLED))
+        matches!(&self.cause, ObjectionCause::Request(error)
+            if matches!(error.code(), Some(RefusalCode::NeedsStop | RefusalCode::NotReady)))
     }
 
     /// Each on a new, indented line.

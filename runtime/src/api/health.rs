@@ -63,7 +63,7 @@ const STALE: Duration = Duration::from_secs(3);
 /// The state of each module, and when the daemon's loop last confirmed it.
 #[derive(Debug, Clone, Default)]
 pub struct HealthBoard {
-    picture: Arc<Mutex<Option<HealthStates>>>,
+    cluster_status: Arc<Mutex<Option<HealthStates>>>,
     console_port: Option<u16>,
 }
 
@@ -93,38 +93,38 @@ impl HealthBoard {
     pub fn show(&self, status: &NodeStatus) {
         let state_of = |module: &ModuleStatus| (module.name.clone(), (module.state, module.phase));
         let modules = status.modules.iter().map(state_of).collect();
-        *self.picture() = Some(HealthStates { confirmed: Instant::now(), modules });
+        *self.cluster_status() = Some(HealthStates { confirmed: Instant::now(), modules });
     }
 
     /// Notes that the states on the board are still current.
     pub fn confirm(&self) {
-        if let Some(picture) = self.picture().as_mut() {
-            picture.confirmed = Instant::now();
+        if let Some(cluster_status) = self.cluster_status().as_mut() {
+            cluster_status.confirmed = Instant::now();
         }
     }
 
     /// Makes every answer [`ModuleHealth::Silent`] until the next [`show`](Self::show).
     pub fn clear(&self) {
-        *self.picture() = None;
+        *self.cluster_status() = None;
     }
 
     pub fn health(&self, now: Instant, module: &str) -> ModuleHealth {
-        let picture = self.picture();
-        let Some(picture) = picture.as_ref() else { return ModuleHealth::Silent };
-        if now.saturating_duration_since(picture.confirmed) > STALE {
+        let cluster_status = self.cluster_status();
+        let Some(cluster_status) = cluster_status.as_ref() else { return ModuleHealth::Silent };
+        if now.saturating_duration_since(cluster_status.confirmed) > STALE {
             return ModuleHealth::Silent;
         }
-        match picture.modules.get(module) {
+        match cluster_status.modules.get(module) {
             Some((state, phase)) if takes_clients(*state, *phase) => ModuleHealth::Ready(*state),
             Some((state, phase)) => ModuleHealth::NotReady(*state, *phase),
             None => ModuleHealth::Unknown,
         }
     }
 
-    fn picture(&self) -> std::sync::MutexGuard<'_, Option<HealthStates>> {
+    fn cluster_status(&self) -> std::sync::MutexGuard<'_, Option<HealthStates>> {
         // Use a poisoned lock: the picture is replaced as a whole, so a panic cannot leave half of
         // one.
-        self.picture.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cluster_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -148,7 +148,7 @@ pub async fn keep(board: HealthBoard, mut inbox: Inbox) {
         loop {
             tokio::select! {
                 biased;
-                news = inbox.news() => match news {
+                event = inbox.event() => match event {
                     Ok(()) => break,
                     Err(_) => return board.clear(),
                 },

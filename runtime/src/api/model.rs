@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use havre_core::{
     config::difference::ConfigurationChange,
     filter::explain::Explanation,
-    status::{NodeStatus, WaitReason},
+    status::{NodeStatus, Refusal, RefusalCode, WaitReason, older_daemons},
     time::Instant,
     verdict::Verdict,
 };
@@ -25,6 +25,10 @@ pub struct NodeSnapshot {
     /// For each farm with packet filters: what they counted.
     #[serde(default)]
     pub filters: BTreeMap<String, Vec<FilterStatus>>,
+    /// The modules whose resync waits for `havre quarantine confirm` on this node. A daemon of 0.2.0
+    /// or earlier does not send it.
+    #[serde(default)]
+    pub paused_resyncs: Option<Vec<String>>,
 }
 
 impl NodeSnapshot {
@@ -45,7 +49,24 @@ impl NodeSnapshot {
             Some((module.name.clone(), text))
         };
         let waits = node.modules.iter().filter_map(words).collect();
-        Self { now, node, waits, filters: BTreeMap::new() }
+        Self { now, node, waits, filters: BTreeMap::new(), paused_resyncs: None }
+    }
+
+    /// Whether the resync of this module waits for a confirmation on this node.
+    pub fn is_resync_paused(&self, name: &str) -> bool {
+        let Some(module) = self.node.modules.iter().find(|module| module.name == name) else {
+            return false;
+        };
+        // The secondary of a virtual disk waits, while that of a directory reports a problem.
+        let ((Some(WaitReason::Volume(text)), _) | (_, Some(text))) =
+            (&module.wait, &module.problem)
+        else {
+            return false;
+        };
+        match &self.paused_resyncs {
+            Some(paused) => paused.contains(&module.name),
+            None => older_daemons::is_paused_resync(text),
+        }
     }
 }
 
@@ -111,6 +132,16 @@ pub struct RemovedModule {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorReply {
     pub error: String,
+    /// A stable code for programs. A daemon of 0.2.0 or earlier does not send it.
+    #[serde(default)]
+    pub code: Option<RefusalCode>,
+}
+
+impl From<ErrorReply> for Refusal {
+    fn from(reply: ErrorReply) -> Self {
+        let code = reply.code.unwrap_or_else(|| older_daemons::refusal_code(&reply.error));
+        Self::new(code, reply.error)
+    }
 }
 
 /// A verdict in words for people.
@@ -129,6 +160,9 @@ pub struct ModuleVerdict {
     pub name: String,
     /// Names of its nodes.
     pub members: Vec<String>,
+    /// Its virtual IP addresses, if the answering node runs it.
+    #[serde(default)]
+    pub addresses: Vec<std::net::IpAddr>,
     pub verdict: Verdict,
     /// Since when the answering node has seen this protection, in milliseconds since 1970.
     pub since_ms: u64,

@@ -29,7 +29,7 @@ use tokio::{
 };
 
 use self::door::MemberListener;
-use super::{configuration::patience, port};
+use super::{configuration::grace_period, port};
 use crate::{
     network::transport::{
         connect::connect,
@@ -122,8 +122,10 @@ impl RemoteNodes {
     pub async fn ask(
         &self,
         node: &str,
-        (method, path): (Method, &str),
-        (content_type, body): (Option<HeaderValue>, Bytes),
+        method: Method,
+        path: &str,
+        content_type: Option<HeaderValue>,
+        body: Bytes,
     ) -> Result<RemoteAnswer, RemoteError> {
         let id = self.config.node_named(node).ok_or_else(|| RemoteError::UnknownNode {
             name: node.to_owned(),
@@ -142,7 +144,7 @@ impl RemoteNodes {
             request = request.header(CONTENT_TYPE, content_type);
         }
         let request = request.body(Full::new(body)).map_err(|e| silent(node, &e))?;
-        let limit = patience(path, ANSWER_TIMEOUT);
+        let limit = grace_period(path, ANSWER_TIMEOUT);
         match timeout(limit, exchange(stream, request)).await {
             Ok(answer) => answer.map_err(|error| silent(node, &error)),
             Err(_) => Err(silent(node, &format!("no answer within {} s", limit.as_secs()))),

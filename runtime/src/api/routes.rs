@@ -43,7 +43,7 @@ use havre_core::{
     event::EventLevel,
     filter::{explain::PacketQuestion, hash::PacketSource},
     ids::ModuleId,
-    status::NodeStatus,
+    status::{NodeStatus, Refusal, RefusalCode},
     time::Instant,
 };
 use hyper_util::service::TowerToHyperService;
@@ -57,8 +57,9 @@ use tokio::{
 use tracing::warn;
 
 use super::{
-    ErrorReply, ExplainReply, LogReply, NodeDescription, NodeNames, NodeSnapshot, configuration,
-    order::order_named,
+    ErrorReply, ExplainReply, LogReply, NodeDescription, NodeNames, NodeSnapshot,
+    command::command_named,
+    configuration,
     remote::{RemoteError, RemoteNodes},
 };
 use crate::{
@@ -72,6 +73,7 @@ use crate::{
         filter::{FilterReader, FilterStatus},
         store::StoreError,
     },
+    volume::quarantine::QuarantineRecords,
 };
 
 /// Entries of a log that are returned unless the request says otherwise.
@@ -100,9 +102,12 @@ pub enum ReloadError {
     /// These run; nothing has changed.
     #[error("such a change needs a stop; stop first: {}", .0.join(", "))]
     NeedsStop(Vec<String>),
-    /// The node or the operating system says why, and what to do.
+    /// The operating system cannot set the module up.
+    #[error("{}", crate::terminal::told(.0))]
+    System(anyhow::Error),
+    /// The node refuses the change.
     #[error("{0}")]
-    Refused(String),
+    Refused(Refusal),
     #[error(transparent)]
     Stopping(#[from] AgentGone),
     #[error(transparent)]
@@ -130,13 +135,45 @@ pub struct Api {
 #[derive(Debug, Clone)]
 pub struct Caller(pub String);
 
-/// A refused request: status and reason of the answer.
+/// A refused request, with the HTTP status of the answer.
 #[derive(Debug)]
-pub struct RefusedRequest(pub StatusCode, pub String);
+pub struct RefusedRequest {
+    pub status: StatusCode,
+    pub refusal: Refusal,
+}
+
+impl RefusedRequest {
+    /// A refusal with the general code for this status.
+    pub fn new(status: StatusCode, text: impl Into<String>) -> Self {
+        let code = match status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RefusalCode::Forbidden,
+            StatusCode::NOT_FOUND => RefusalCode::NotFound,
+            StatusCode::CONFLICT => RefusalCode::Conflict,
+            StatusCode::BAD_GATEWAY => RefusalCode::NodeUnreachable,
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {
+                RefusalCode::Unavailable
+            }
+            status if status.is_client_error() => RefusalCode::InvalidRequest,
+            _ => RefusalCode::Other,
+        };
+        Self { status, refusal: Refusal::new(code, text) }
+    }
+
+    fn not_found(code: RefusalCode, text: String) -> Self {
+        Self { status: StatusCode::NOT_FOUND, refusal: Refusal::new(code, text) }
+    }
+}
+
+impl From<Refusal> for RefusedRequest {
+    fn from(refusal: Refusal) -> Self {
+        Self { status: StatusCode::CONFLICT, refusal }
+    }
+}
 
 impl IntoResponse for RefusedRequest {
     fn into_response(self) -> Response {
-        (self.0, Json(ErrorReply { error: self.1 })).into_response()
+        let Refusal { code, text } = self.refusal;
+        (self.status, Json(ErrorReply { error: text, code: Some(code) })).into_response()
     }
 }
 
@@ -157,7 +194,7 @@ pub fn node_routes(api: Api) -> Router {
         .route("/api/v1/status", get(status))
         .route("/api/v1/modules/{name}/log", get(module_log).post(print))
         .route("/api/v1/modules/{name}/explain", get(explain))
-        .route("/api/v1/modules/{name}/{order}", post(order))
+        .route("/api/v1/modules/{name}/{order}", post(command))
         .route("/api/v1/log", get(node_log))
         .route("/api/v1/commands", get(command_log))
         .route("/api/v1/about", get(async || Json(NodeDescription::own())))
@@ -195,14 +232,18 @@ impl Caller {
 
 impl From<AgentGone> for RefusedRequest {
     fn from(error: AgentGone) -> Self {
-        Self(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
     }
 }
 
 async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, RefusedRequest> {
     let node = api.inbox.status().await?;
     let filters = filters(&api, &node).await;
-    Ok(Json(NodeSnapshot { filters, ..NodeSnapshot::of((api.clock)(), node) }))
+    let names = node.modules.iter().map(|module| module.name.clone());
+    let paused =
+        names.filter(|name| QuarantineRecords::of_module(&api.state_dir, name).has_question());
+    let paused_resyncs = Some(paused.collect());
+    Ok(Json(NodeSnapshot { filters, paused_resyncs, ..NodeSnapshot::of((api.clock)(), node) }))
 }
 
 /// What the packet filters of farms counted. One that cannot be read is left out, with a warning.
@@ -221,7 +262,7 @@ async fn filters(api: &Api, node: &NodeStatus) -> BTreeMap<String, Vec<FilterSta
                 Ok(filters) => {
                     all.insert(name, filters);
                 }
-                Err(error) => warn!(module = name, error, "packets cannot be counted"),
+                Err(error) => warn!(module = name, %error, "packets cannot be counted"),
             }
         }
         all
@@ -240,11 +281,11 @@ async fn module_named(api: &Api, name: &str) -> Result<ModuleId, RefusedRequest>
         "module \"{name}\" is not configured here (configured: {known}); \
          run `havre module config -m {name}`"
     );
-    Err(RefusedRequest(StatusCode::NOT_FOUND, text))
+    Err(RefusedRequest::not_found(RefusalCode::UnknownModule, text))
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
-pub struct OrderQuery {
+pub struct CommandQuery {
     #[serde(default)]
     full: bool,
     #[serde(default)]
@@ -253,40 +294,44 @@ pub struct OrderQuery {
     by: Option<String>,
 }
 
-async fn order(
+async fn command(
     State(api): State<Arc<Api>>,
-    Segments((name, order)): Segments<(String, String)>,
-    Query(query): Query<OrderQuery>,
+    Segments((name, command)): Segments<(String, String)>,
+    Query(query): Query<CommandQuery>,
     Extension(caller): Extension<Caller>,
 ) -> Result<StatusCode, RefusedRequest> {
     let by = query.by.as_deref().map(checks::checked).transpose()?;
-    let done = give_order(&api, &name, &order, &query).await;
+    let done = give_command(&api, &name, &command, &query).await;
     let flags = [(query.full, " --fullsync"), (query.force, " --force")];
     let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
     let by = by.map_or(String::new(), |by| format!(" -i {by}"));
-    note_command(&api, &caller, &format!("{order} -m {name}{flags}{by}"), done.as_ref().err());
+    note_command(&api, &caller, &format!("{command} -m {name}{flags}{by}"), done.as_ref().err());
     done
 }
 
 /// Writes an order and its outcome into the command log.
 fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&RefusedRequest>) {
-    caller.note(&api.log, command, refused.map_or("accepted", |refused| refused.1.as_str()));
+    caller.note(
+        &api.log,
+        command,
+        refused.map_or("accepted", |refused| refused.refusal.text.as_str()),
+    );
 }
 
-async fn give_order(
+async fn give_command(
     api: &Api,
     name: &str,
-    order: &str,
-    query: &OrderQuery,
+    module_command: &str,
+    query: &CommandQuery,
 ) -> Result<StatusCode, RefusedRequest> {
     let module = module_named(api, name).await?;
-    let Some(order) = order_named(order, query.full, query.force) else {
-        let text = format!("\"{order}\" is not an order");
-        return Err(RefusedRequest(StatusCode::NOT_FOUND, text));
+    let Some(module_command) = command_named(module_command, query.full, query.force) else {
+        let text = format!("\"{module_command}\" is not an order");
+        return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
     let command = match &query.by {
-        Some(by) => Command::ModuleBy { module, order, detector: by.clone() },
-        None => Command::Module { module, order },
+        Some(by) => Command::ModuleBy { module, command: module_command, detector: by.clone() },
+        None => Command::Module { module, command: module_command },
     };
     give(api, command).await
 }
@@ -294,7 +339,7 @@ async fn give_order(
 /// Gives a command that can only be accepted or refused.
 async fn give(api: &Api, command: Command) -> Result<StatusCode, RefusedRequest> {
     match api.inbox.ask(command).await? {
-        Answer::Refused(reason) => Err(RefusedRequest(StatusCode::CONFLICT, reason)),
+        Answer::Refused(refusal) => Err(refusal.into()),
         Answer::Accepted | Answer::Status(_) | Answer::Loop(_) | Answer::Explained { .. } => {
             Ok(StatusCode::ACCEPTED)
         }
@@ -328,10 +373,10 @@ async fn explain(
     };
     match api.inbox.ask(Command::Explain { module, question }).await? {
         Answer::Explained { explanation, words } => Ok(Json(ExplainReply { explanation, words })),
-        Answer::Refused(reason) => Err(RefusedRequest(StatusCode::CONFLICT, reason)),
+        Answer::Refused(refusal) => Err(refusal.into()),
         _ => {
             let text = "the node did not explain it".to_owned();
-            Err(RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, text))
+            Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, text))
         }
     }
 }
@@ -394,14 +439,14 @@ async fn print(
         'W' => EventLevel::Warning,
         _ => {
             let text = "the level of a text is I, E or W".to_owned();
-            return Err(RefusedRequest(StatusCode::BAD_REQUEST, text));
+            return Err(RefusedRequest::new(StatusCode::BAD_REQUEST, text));
         }
     };
     for line in text.lines().take(PRINT_LINES_MAX) {
         let line: String = line.chars().take(PRINT_LINE_CHARS_MAX).collect();
         if !api.log.write(&name, LogEntry::of_text(level, USER, &line)) {
             let text = "the log cannot take the text now: its disk is too slow".to_owned();
-            return Err(RefusedRequest(StatusCode::SERVICE_UNAVAILABLE, text));
+            return Err(RefusedRequest::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
     }
     Ok(StatusCode::ACCEPTED)
@@ -421,14 +466,16 @@ async fn read_log(
     let entries = tokio::task::spawn_blocking(move || read(&state_dir, &name, &wanted))
         .await
         .unwrap_or_else(|error| Err(error.into()))
-        .map_err(|error| RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+        .map_err(|error| {
+            RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+        })?;
     Ok(Json(LogReply { entries }))
 }
 
 fn neighbours(api: &Api) -> Result<&RemoteNodes, RefusedRequest> {
     api.neighbours.as_deref().ok_or_else(|| {
         let text = "this daemon runs with `--admin-port off`: it does not talk to other nodes";
-        RefusedRequest(StatusCode::NOT_FOUND, text.to_owned())
+        RefusedRequest::new(StatusCode::NOT_FOUND, text.to_owned())
     })
 }
 
@@ -461,12 +508,12 @@ async fn passed_on(
     }
     let body = axum::body::to_bytes(body, REQUEST_BYTES_MAX)
         .await
-        .map_err(|error| RefusedRequest(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
+        .map_err(|error| RefusedRequest::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
     let content_type = head.headers.get(CONTENT_TYPE).cloned();
     let answer = neighbours
-        .ask(&node, (head.method, &path), (content_type, body))
+        .ask(&node, head.method, &path, content_type, body)
         .await
-        .map_err(|error| RefusedRequest(status_for(&error), error.to_string()))?;
+        .map_err(|error| RefusedRequest::new(status_for(&error), error.to_string()))?;
     let mut response = Response::new(Body::from(answer.body));
     *response.status_mut() = answer.status;
     if let Some(content_type) = answer.content_type {
@@ -476,7 +523,7 @@ async fn passed_on(
 }
 
 fn no_such_path(path: &str) -> RefusedRequest {
-    RefusedRequest(StatusCode::NOT_FOUND, format!("{path} is no path of this interface"))
+    RefusedRequest::new(StatusCode::NOT_FOUND, format!("{path} is no path of this interface"))
 }
 
 fn status_for(error: &RemoteError) -> StatusCode {
@@ -494,13 +541,18 @@ async fn reload(State(api): State<Arc<Api>>) -> Result<StatusCode, RefusedReques
 
 /// Makes the daemon read the active modules again.
 pub(super) async fn reload_now(api: &Api) -> Result<StatusCode, RefusedRequest> {
-    let stopping =
-        || RefusedRequest(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping".to_owned());
+    let stopping = || {
+        RefusedRequest::new(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping".to_owned())
+    };
     let (reply, done) = oneshot::channel();
     api.reload.send(reply).map_err(|_| stopping())?;
     match done.await.map_err(|_| stopping())? {
         Ok(()) => Ok(StatusCode::ACCEPTED),
-        Err(reason) => Err(RefusedRequest(StatusCode::CONFLICT, reason.to_string())),
+        Err(ReloadError::Refused(refusal)) => Err(refusal.into()),
+        Err(error @ ReloadError::NeedsStop(_)) => {
+            Err(Refusal::new(RefusalCode::NeedsStop, error.to_string()).into())
+        }
+        Err(reason) => Err(RefusedRequest::new(StatusCode::CONFLICT, reason.to_string())),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     status::{ModuleStatus, Phase, State},
 };
 
@@ -22,21 +22,22 @@ const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Whether a node must be ready again before the next one gets the order.
-pub fn one_by_one(order: ModuleOrder, module: &ModuleStatus) -> bool {
-    order == ModuleOrder::StopStart || order == ModuleOrder::Restart && module.farm.is_some()
+pub fn one_by_one(command: ModuleCommand, module: &ModuleStatus) -> bool {
+    command == ModuleCommand::StopStart
+        || command == ModuleCommand::Restart && module.farm.is_some()
 }
 
 /// Puts places, each a module on a node, into the sequence in which they get the order.
 pub fn sorted<T>(
-    order: ModuleOrder,
+    command: ModuleCommand,
     mut places: Vec<T>,
     module: fn(&T) -> &ModuleStatus,
 ) -> Vec<T> {
     places.sort_by_key(|place| {
         let module = module(place);
-        (module.name.clone(), serves(module.state) == one_by_one(order, module))
+        (module.name.clone(), serves(module.state) == one_by_one(command, module))
     });
-    if order == ModuleOrder::Swap {
+    if command == ModuleCommand::Swap {
         places.dedup_by(|a, b| module(a).name == module(b).name);
     }
     places

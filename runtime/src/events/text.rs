@@ -44,7 +44,7 @@ pub const fn source(event: &Event) -> &'static str {
         EventKind::AddressChanged { .. } => "vipplug",
         EventKind::ResyncStarted { .. } | EventKind::ResyncEnded { .. } => "reintegre",
         EventKind::ReplicationLost { .. } | EventKind::Warning(_) => "rfsplug",
-        EventKind::RightObtained { .. } | EventKind::RightLost => "quorum",
+        EventKind::LeaseObtained { .. } | EventKind::LeaseLost => "quorum",
         EventKind::FarmChanged { .. }
         | EventKind::ShareChanged { .. }
         | EventKind::TrafficChanged { .. }
@@ -74,7 +74,7 @@ const fn action_word(action: ModuleAction) -> &'static str {
 }
 
 /// Who ordered an action, with the words before it: `called by root`.
-fn ordered_by(actor: &Actor) -> Cow<'static, str> {
+fn commanded_by(actor: &Actor) -> Cow<'static, str> {
     let words = match actor {
         Actor::Administrator => "called by root",
         Actor::Boot => "called at boot time",
@@ -129,7 +129,7 @@ pub fn text(event: &Event, names: &EventNames) -> String {
         EventKind::RemoteChanged { to: Some(to) } => format!("Remote state {} {}", to.0, to.1),
         EventKind::RemoteChanged { to: None } => "Remote state UNKNOWN Unknown".to_owned(),
         EventKind::ActionCalled { action, by } => {
-            format!("Action {} {}", action_word(*action), ordered_by(by))
+            format!("Action {} {}", action_word(*action), commanded_by(by))
         }
         EventKind::Waiting(reason) => waiting(reason, names),
         EventKind::ScriptStarted { script } => format!("Script {script}"),
@@ -137,9 +137,9 @@ pub fn text(event: &Event, names: &EventNames) -> String {
         EventKind::AddressChanged { held: true } => "Virtual IP set".to_owned(),
         EventKind::AddressChanged { held: false } => "Virtual IP removed".to_owned(),
         EventKind::GenerationBegun(generation) => format!("Data generation {generation} begun"),
-        EventKind::RightObtained { epoch: Some(epoch) } => format!("Right to run held ({epoch})"),
-        EventKind::RightObtained { epoch: None } => "Right to run held".to_owned(),
-        EventKind::RightLost => "Right to run lost: stopping the application".to_owned(),
+        EventKind::LeaseObtained { epoch: Some(epoch) } => format!("Right to run held ({epoch})"),
+        EventKind::LeaseObtained { epoch: None } => "Right to run held".to_owned(),
+        EventKind::LeaseLost => "Right to run lost: stopping the application".to_owned(),
         EventKind::LinkChanged { peer, link, up } => {
             let verb = if *up { "arrive" } else { "are lost" };
             format!("Network {link}: heartbeats of {} {verb}", names.node(*peer))
@@ -183,7 +183,7 @@ pub fn text(event: &Event, names: &EventNames) -> String {
         | EventKind::Message(text)
         | EventKind::Detected(text)
         | EventKind::Warning(text) => text.clone(),
-        EventKind::KeptAside(kept) => format!(
+        EventKind::QuarantinedFiles(kept) => format!(
             "Quarantined {} file(s) of this node that differed from the primary's in {}: review \
              them, then run `havre quarantine acknowledge`",
             kept.entries, kept.place
@@ -212,7 +212,7 @@ fn waiting(reason: &WaitReason, names: &EventNames) -> String {
 mod tests {
     use havre_core::{
         ids::NodeId,
-        status::{KeptAside, Phase, State, StateReason},
+        status::{Phase, QuarantinedFiles, State, StateReason},
     };
 
     use super::*;
@@ -255,7 +255,7 @@ mod tests {
         says(EventKind::SplitBrain { stays: false }, "Split brain recovery: exiting alone");
         let place = "/data/.havre/diverged/g3.n1.07".to_owned();
         says(
-            EventKind::KeptAside(KeptAside { place, entries: 2 }),
+            EventKind::QuarantinedFiles(QuarantinedFiles { place, entries: 2 }),
             "Quarantined 2 file(s) of this node that differed from the primary's in \
              /data/.havre/diverged/g3.n1.07: review them, then run `havre quarantine acknowledge`",
         );

@@ -14,7 +14,7 @@ use crate::volume::block::{REQUESTS_MAX, TRANSFER_BYTES_MAX};
 /// Data that are handed to a session's socket at once.
 pub(super) const OUTPUT_BYTES: usize = 128 << 10;
 /// For a whole login, and for a pause in the middle of a command.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct SessionBuffers {
     input: PduQueue,
@@ -100,7 +100,7 @@ impl IscsiConnection {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.waits_since.map(|since| since + PATIENCE)
+        self.waits_since.map(|since| since + WAIT_LIMIT)
     }
 }
 

@@ -75,7 +75,7 @@ pub(super) enum IscsiTrouble {
     #[error("an iSCSI connection was closed: a request was longer than was agreed")]
     TooLong,
     #[error("an iSCSI connection was closed: it did not log in")]
-    Stranger,
+    OutOfBandWriter,
     #[error("an iSCSI connection was closed: the initiator stopped in the middle of a command")]
     Stalled,
     #[error("an iSCSI connection ended in the middle of a request, which was dropped")]
@@ -98,7 +98,7 @@ impl TroubleLog {
     }
 
     pub(super) fn tell(&mut self, trouble: IscsiTrouble) {
-        if self.is_news(trouble) {
+        if self.is_new(trouble) {
             warn!(iqn = %self.target, "{trouble}");
         }
     }
@@ -108,7 +108,7 @@ impl TroubleLog {
         match sense {
             ScsiSense::Fenced | ScsiSense::Failed | ScsiSense::NoRoom => self.tell(trouble),
             // This is how initiators find out what a disk can do.
-            _ if self.is_news(trouble) => {
+            _ if self.is_new(trouble) => {
                 let command = format_args!("{operation_code:#04x}");
                 info!(iqn = %self.target, command, "{trouble}");
             }
@@ -116,12 +116,12 @@ impl TroubleLog {
         }
     }
 
-    pub(super) fn is_news(&mut self, trouble: IscsiTrouble) -> bool {
+    pub(super) fn is_new(&mut self, trouble: IscsiTrouble) -> bool {
         self.told.retain(|(_, at)| self.now.since(*at) < COMPLAINT_PERIOD);
-        let is_news = self.told.iter().all(|(told, _)| *told != trouble);
-        if is_news {
+        let is_new = self.told.iter().all(|(told, _)| *told != trouble);
+        if is_new {
             self.told.push((trouble, self.now));
         }
-        is_news
+        is_new
     }
 }

@@ -33,7 +33,7 @@ pub struct IscsiTarget {
     opened: u64,
     connections: BTreeMap<IscsiConnectionId, IscsiConnection>,
     /// Who was heard last comes last, so that busy sessions take the buffers in turn.
-    order: Vec<IscsiConnectionId>,
+    command: Vec<IscsiConnectionId>,
     spare: Vec<SessionBuffers>,
     tasks: TaskSet,
     pub(super) log: TroubleLog,
@@ -47,7 +47,7 @@ impl IscsiTarget {
             seed,
             opened: 0,
             connections: BTreeMap::new(),
-            order: Vec::with_capacity(CONNECTIONS_MAX),
+            command: Vec::with_capacity(CONNECTIONS_MAX),
             spare: (0..SESSIONS_MAX).map(|_| SessionBuffers::new()).collect(),
             tasks: TaskSet::new(access),
             log: TroubleLog::new(&access.target),
@@ -60,15 +60,15 @@ impl IscsiTarget {
     }
 
     pub fn open(&mut self, now: Instant) -> IscsiConnectionId {
-        if let Some((&stranger, _)) = self.displaced() {
-            self.log.tell(IscsiTrouble::Stranger);
-            self.remove(stranger);
+        if let Some((&outsider, _)) = self.displaced() {
+            self.log.tell(IscsiTrouble::OutOfBandWriter);
+            self.remove(outsider);
         }
         self.opened += 1;
         let id = IscsiConnectionId(self.opened);
         let login = IscsiLogin::new(ChapChallenge::drawn(&self.seed, self.opened));
         self.connections.insert(id, IscsiConnection::new(now, login));
-        self.order.push(id);
+        self.command.push(id);
         id
     }
 
@@ -104,11 +104,11 @@ impl IscsiTarget {
     pub fn advance(&mut self, now: Instant) -> bool {
         self.log.now = now;
         let (mut index, mut is_active) = (0, false);
-        while let Some(&id) = self.order.get(index) {
+        while let Some(&id) = self.command.get(index) {
             if self.take_request(id).is_some() || self.expire(id, now).is_some() {
                 is_active = true;
-                self.order.retain(|other| *other != id);
-                self.order.extend(self.connections.contains_key(&id).then_some(id));
+                self.command.retain(|other| *other != id);
+                self.command.extend(self.connections.contains_key(&id).then_some(id));
             } else {
                 index += 1;
             }
@@ -148,28 +148,32 @@ impl IscsiTarget {
 
     /// Who has to go if another connection comes: the oldest stranger.
     fn displaced(&self) -> Option<(&IscsiConnectionId, &IscsiConnection)> {
-        let mut strangers = self.connections.iter().filter(|(_, it)| it.session().is_none());
-        if self.connections.len() < CONNECTIONS_MAX { None } else { strangers.next() }
+        let mut outsiders = self.connections.iter().filter(|(_, it)| it.session().is_none());
+        if self.connections.len() < CONNECTIONS_MAX { None } else { outsiders.next() }
     }
 
     fn remove(&mut self, id: IscsiConnectionId) {
         self.tasks.abort(id, |_| true);
-        self.order.retain(|other| *other != id);
+        self.command.retain(|other| *other != id);
         self.spare.extend(self.connections.remove(&id).and_then(IscsiConnection::end));
     }
 
     /// `None`: the connection stays.
     fn expire(&mut self, id: IscsiConnectionId, now: Instant) -> Option<()> {
         let connection = self.connections.get_mut(&id)?;
-        let is_stranger = connection.session().is_none();
+        let is_outsider = connection.session().is_none();
         // Data behind a command that waits for a buffer are not the initiator's debt.
-        let owes = is_stranger
+        let owes = is_outsider
             || connection.has_half_a_pdu()
             || !connection.output.queue.bytes().is_empty()
             || (connection.input.bytes().is_empty() && self.tasks.awaits_data(id));
         connection.waits_since = owes.then(|| connection.waits_since.unwrap_or(now));
         (connection.deadline()? <= now).then(|| {
-            self.log.tell(if is_stranger { IscsiTrouble::Stranger } else { IscsiTrouble::Stalled });
+            self.log.tell(if is_outsider {
+                IscsiTrouble::OutOfBandWriter
+            } else {
+                IscsiTrouble::Stalled
+            });
             self.remove(id);
         })
     }

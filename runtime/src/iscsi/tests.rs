@@ -11,7 +11,7 @@ use havre_core::time::Instant;
 
 use super::{
     chap::{ChapChallenge, binary_value},
-    connection::PATIENCE,
+    connection::WAIT_LIMIT,
     initiator::cdb_16,
     keys::value_of,
     pdu::{IMMEDIATE, NO_TAG, PduHeader, PduQueue, field, flag, opcode},

@@ -10,7 +10,6 @@
 pub mod authority;
 pub mod bundle;
 pub mod change;
-mod hex;
 
 use std::{
     fs, io,
@@ -29,7 +28,7 @@ use thiserror::Error;
 
 pub use self::bundle::{Bundle, BundleError};
 use self::{
-    authority::{Authority, CertificateError},
+    authority::{CertificateError, ClusterCa},
     bundle::WITNESS_NAME,
     change::KeyChange,
 };
@@ -101,6 +100,12 @@ pub struct ClusterMembership {
     change: Option<Arc<KeyChange>>,
 }
 
+/// The number of a cluster and its key.
+struct ClusterSecret {
+    id: ClusterId,
+    key: ClusterKey,
+}
+
 impl ClusterMembership {
     /// Reads the membership of a state directory.
     ///
@@ -145,7 +150,7 @@ impl ClusterMembership {
             Ok(old)
                 if !replace && (old.cluster() != self.cluster() || old.name() != self.name()) =>
             {
-                let cluster = hex::of_u64(old.cluster().0);
+                let cluster = format!("{:016x}", old.cluster().0);
                 Err(ClusterError::Member { name: old.name().to_owned(), cluster })
             }
             _ => Ok(()),
@@ -286,7 +291,7 @@ pub fn create(
     node_of(&config, name)?;
     let id = ClusterId(u64::from_be_bytes(random()?));
     let key: ClusterKey = Redacted::new(random::<KEY_BYTES>()?);
-    issue(&config, cluster_xml, (id, key), name, now_ms)
+    issue(&config, cluster_xml, ClusterSecret { id, key }, name, now_ms)
 }
 
 /// Makes new certificates for every member of the cluster of `own`, under a new authority. The
@@ -296,7 +301,7 @@ pub fn create(
 /// The operating system gives no randomness.
 pub fn renew(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, ClusterError> {
     let Bundle { cluster, key, cluster_xml, name, .. } = own.bundle();
-    issue(own.config(), cluster_xml, (*cluster, key.clone()), name, now_ms)
+    issue(own.config(), cluster_xml, ClusterSecret { id: *cluster, key: key.clone() }, name, now_ms)
 }
 
 /// As [`renew`], and with a new key, so that a machine that gets no bundle is shut out.
@@ -306,18 +311,18 @@ pub fn renew(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, Cluster
 pub fn renew_keys(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, ClusterError> {
     let Bundle { cluster, cluster_xml, name, .. } = own.bundle();
     let key: ClusterKey = Redacted::new(random::<KEY_BYTES>()?);
-    issue(own.config(), cluster_xml, (*cluster, key), name, now_ms)
+    issue(own.config(), cluster_xml, ClusterSecret { id: *cluster, key }, name, now_ms)
 }
 
 /// One bundle for each member, all under a new authority.
 fn issue(
     config: &ClusterConfig,
     cluster_xml: &str,
-    (id, key): (ClusterId, ClusterKey),
+    ClusterSecret { id, key }: ClusterSecret,
     name: &str,
     now_ms: u64,
 ) -> Result<NewCluster, ClusterError> {
-    let authority = Authority::create(id, authority::year_of(now_ms))?;
+    let authority = ClusterCa::create(id, authority::year_of(now_ms))?;
     let mut own = None;
     let mut others = Vec::new();
     let witness = config.witness.iter().map(|_| WITNESS_NAME);

@@ -38,7 +38,7 @@ use self::{
     held::HeldDatagrams,
     identity::IdentityCheck,
     inbox::InboxMessage,
-    lanes::{OrderQueues, OrderSequence},
+    lanes::{CommandQueues, CommandSequence},
 };
 use crate::{
     network::seal::{Rejected, Sealer},
@@ -80,8 +80,8 @@ struct Agent<M, N, O> {
     asked: BTreeMap<RequestId, oneshot::Sender<Answer>>,
     next_request: RequestId,
     held: HeldDatagrams,
-    lanes: OrderQueues,
-    orders: JoinSet<(OpId, Option<OrderSequence>, Outcome)>,
+    lanes: CommandQueues,
+    commands: JoinSet<(OpId, Option<CommandSequence>, Outcome)>,
     rejections: Rejections,
     identity: IdentityCheck,
 }
@@ -99,7 +99,7 @@ pub async fn run<M, N, O>(
     os: Rc<O>,
     config: AgentConfig,
     letters: InboxReceiver,
-) -> Result<(), String>
+) -> anyhow::Result<()>
 where
     M: Machine<Input = NodeInput, Action = Effect>,
     N: Net,
@@ -118,8 +118,8 @@ where
         asked: BTreeMap::new(),
         next_request: RequestId(1),
         held: HeldDatagrams::default(),
-        lanes: OrderQueues::default(),
-        orders: JoinSet::new(),
+        lanes: CommandQueues::default(),
+        commands: JoinSet::new(),
         rejections: Rejections::default(),
         identity: IdentityCheck::new(config.incarnation),
     };
@@ -128,7 +128,7 @@ where
     agent.step(now, NodeInput::Booted { incarnation: config.incarnation, saved });
     while agent.turn().await {}
     // Wait until cancelled orders have released their files, sockets and addresses.
-    agent.orders.shutdown().await;
+    agent.commands.shutdown().await;
     agent.identity.outcome()
 }
 
@@ -144,7 +144,7 @@ enum TakenInputs {
 
 /// What woke the loop.
 enum AgentWakeup {
-    Ended(Result<(OpId, Option<OrderSequence>, Outcome), JoinError>),
+    Ended(Result<(OpId, Option<CommandSequence>, Outcome), JoinError>),
     Datagram(Datagram),
     Letter(Option<InboxMessage>),
     Time,
@@ -196,7 +196,7 @@ where
         let os = &self.os;
         tokio::select! {
             biased;
-            Some(ended) = self.orders.join_next() => AgentWakeup::Ended(ended),
+            Some(ended) = self.commands.join_next() => AgentWakeup::Ended(ended),
             datagram = self.net.receive() => AgentWakeup::Datagram(datagram),
             letter = self.letters.next() => AgentWakeup::Letter(letter),
             () = os.sleep_until(deadline.unwrap_or(Instant::FAR_FUTURE)), if deadline.is_some() => {
@@ -209,7 +209,7 @@ where
     fn take_arrived(&mut self, mut now: Instant) -> TakenInputs {
         let mut goes_on = true;
         for _ in 0..TAKEN_PER_WAKING_MAX {
-            if let Some(ended) = self.orders.try_join_next() {
+            if let Some(ended) = self.commands.try_join_next() {
                 goes_on &= self.ended(now, ended);
             } else if let Some(datagram) = self.net.try_receive() {
                 // Read the clock again: the datagram may have arrived after `now`, and what the
@@ -246,7 +246,7 @@ where
     fn ended(
         &mut self,
         now: Instant,
-        ended: Result<(OpId, Option<OrderSequence>, Outcome), JoinError>,
+        ended: Result<(OpId, Option<CommandSequence>, Outcome), JoinError>,
     ) -> bool {
         let (op, lane, outcome) = match ended {
             Ok(ended) => ended,
@@ -292,7 +292,7 @@ where
     fn other_key(&mut self, now: Instant, datagram: &Datagram) {
         let Some(from) = self.sealer.claimed_sender(&datagram.bytes) else { return };
         let known = self.peers.along(from, Route::All).iter().any(|(_, a)| *a == datagram.from);
-        if known && from != NodeId::WITNESS && self.rejections.is_news(now, from) {
+        if known && from != NodeId::WITNESS && self.rejections.is_new(now, from) {
             self.step(now, NodeInput::OtherKey { from });
         }
     }
@@ -312,12 +312,12 @@ where
                 self.step(now, NodeInput::Asked { request, command });
                 true
             }
-            Some(InboxMessage::Volume { module, news }) => {
-                self.step(now, NodeInput::Volume { module, news });
+            Some(InboxMessage::Volume { module, event }) => {
+                self.step(now, NodeInput::Volume { module, event });
                 true
             }
-            Some(InboxMessage::Filter { module, news }) => {
-                self.step(now, NodeInput::Filter { module, news });
+            Some(InboxMessage::Filter { module, event }) => {
+                self.step(now, NodeInput::Filter { module, event });
                 true
             }
             Some(InboxMessage::Checked { module, checker, finding }) => {
@@ -331,16 +331,16 @@ where
     /// Carries out the orders of the last step.
     fn perform(&mut self, now: Instant) {
         if let Some(journal) = &mut self.journal {
-            journal.ordered(self.out.as_slice());
+            journal.commanded(self.out.as_slice());
         }
-        let orders: Vec<Effect> = self.out.drain().collect();
-        let mut guarded = Vec::new();
-        for effect in &orders {
+        let commands: Vec<Effect> = self.out.drain().collect();
+        let mut supervised = Vec::new();
+        for effect in &commands {
             if let Effect::Persist { op, .. } = effect {
                 self.held.expect(*op);
             }
         }
-        for effect in orders {
+        for effect in commands {
             match effect {
                 Effect::Send { to, route, message, after } => {
                     if let Some(send) = self.held.admit(after, (to, route, message)) {
@@ -356,7 +356,7 @@ where
                     self.os.notify(&event);
                     self.letters.tell();
                 }
-                Effect::Guard { module, until } => guarded.push((module, until)),
+                Effect::Watchdog { module, until } => supervised.push((module, until)),
                 Effect::Watch { module, checker, what } => self.os.watch(module, checker, what),
                 Effect::Unwatch { module, checker } => self.os.unwatch(module, checker),
                 Effect::Reboot { module } => self.os.reboot(module),
@@ -370,8 +370,8 @@ where
                 }
             }
         }
-        if !guarded.is_empty() {
-            self.os.guard(&guarded);
+        if !supervised.is_empty() {
+            self.os.watchdog(&supervised);
         }
     }
 
@@ -408,15 +408,15 @@ where
     /// Reports that an order has failed before it began.
     fn end(&mut self, effect: &Effect, reason: String) {
         let Some(op) = op_of(effect) else { return };
-        self.orders.spawn_local(async move { (op, None, Outcome::Failed(reason)) });
+        self.commands.spawn_local(async move { (op, None, Outcome::Failed(reason)) });
     }
 
     /// Begins an order whose turn has come; its end comes back through `orders`.
     fn start(&mut self, effect: Effect) {
-        let lane = OrderSequence::of(&effect);
+        let lane = CommandSequence::of(&effect);
         let os = Rc::clone(&self.os);
         let Some(op) = op_of(&effect) else { return };
-        self.orders.spawn_local(async move { (op, lane, carry_out(&*os, effect).await) });
+        self.commands.spawn_local(async move { (op, lane, carry_out(&*os, effect).await) });
     }
 }
 
@@ -436,7 +436,7 @@ fn op_of(effect: &Effect) -> Option<OpId> {
         | Effect::Watch { .. }
         | Effect::Unwatch { .. }
         | Effect::Reboot { .. }
-        | Effect::Guard { .. } => None,
+        | Effect::Watchdog { .. } => None,
     }
 }
 
@@ -460,7 +460,7 @@ async fn carry_out<O: Os>(os: &O, effect: Effect) -> Outcome {
         | Effect::Watch { .. }
         | Effect::Unwatch { .. }
         | Effect::Reboot { .. }
-        | Effect::Guard { .. } => Outcome::Done,
+        | Effect::Watchdog { .. } => Outcome::Done,
     }
 }
 

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use axum::Router;
 use havre_core::{
     config::module::ModuleConfig,
@@ -170,6 +170,12 @@ pub struct Ports {
     pub console: Option<u16>,
 }
 
+/// The sending and the receiving end of the agent's inbox.
+struct InboxEnds<'a> {
+    inbox: &'a Inbox,
+    letters: InboxReceiver,
+}
+
 /// Runs the daemon of a state directory on a runtime of its own.
 ///
 /// # Errors
@@ -192,11 +198,17 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     let _serving = serving.transpose().context("cannot start the health check")?;
     let (inbox, letters) = agent::inbox();
     let neighbours = neighbours(&membership, ports)?.map(Arc::new);
-    let known = (&membership, neighbours.clone());
+
     let machine = platform.machine_start();
     let left = machine.as_ref().map(|machine| end::left_by_earlier(state_dir, machine));
     let left = left.transpose()?.unwrap_or_default();
-    let started = start_agent(platform, state_dir, known, (&inbox, letters));
+    let started = start_agent(
+        platform,
+        state_dir,
+        &membership,
+        neighbours.clone(),
+        InboxEnds { inbox: &inbox, letters },
+    );
     let StartedAgent { mut agent, log, mut live } = started.await?;
     machine.iter().for_each(|machine| end::begin(state_dir, machine));
     tokio::task::spawn_local(end::go_on(inbox.clone(), left));
@@ -213,7 +225,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         console: Router::new(),
     };
     let console = start_console(platform, &mut api, &membership, ports);
-    let serving = (serve_interface::<P>(api, membership.stream_security()?, ports)?, console);
+    let serving = (serve_api::<P>(api, membership.stream_security()?, ports)?, console);
     platform.ready();
     tokio::select! {
         biased;
@@ -274,14 +286,15 @@ struct StartedAgent<O> {
 }
 
 /// An agent under way.
-type AgentTask = tokio::task::JoinHandle<Result<(), String>>;
+type AgentTask = tokio::task::JoinHandle<anyhow::Result<()>>;
 
 /// Reads the modules, opens the networks, and starts the agent.
 async fn start_agent<P: Platform>(
     platform: &P,
     state_dir: &Path,
-    (membership, neighbours): (&ClusterMembership, Option<Arc<RemoteNodes>>),
-    (inbox, letters): (&Inbox, InboxReceiver),
+    membership: &ClusterMembership,
+    neighbours: Option<Arc<RemoteNodes>>,
+    InboxEnds { inbox, letters }: InboxEnds<'_>,
 ) -> Result<StartedAgent<P::Os>> {
     let config = membership.config();
     let modules = ModuleFolders::of(state_dir).active(config)?;
@@ -373,10 +386,9 @@ pub async fn watch<P: Platform>(platform: &P) {
     }
 }
 
-fn agent_ended(ended: Result<Result<(), String>, tokio::task::JoinError>) -> Result<()> {
+fn agent_ended(ended: Result<Result<()>, tokio::task::JoinError>) -> Result<()> {
     match ended {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(reason)) => bail!("{reason}"),
+        Ok(outcome) => outcome,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             Err(error) => Err(error).context("the agent was cancelled"),
@@ -393,7 +405,7 @@ fn neighbours(membership: &ClusterMembership, ports: Ports) -> Result<Option<Rem
 
 /// On a thread of its own: handshakes and long answers must not hold up the agent.
 #[cfg_attr(unix, expect(clippy::extra_unused_type_parameters, reason = "it makes pipes"))]
-fn serve_interface<P: Platform>(
+fn serve_api<P: Platform>(
     api: Api,
     security: StreamSecurity,
     ports: Ports,

@@ -150,10 +150,10 @@ impl InputJournal {
 
     /// Records a digest of the orders that the machine gave for the last input: a replay compares
     /// its own with it.
-    pub fn ordered(&mut self, orders: &[Effect]) {
+    pub fn commanded(&mut self, commands: &[Effect]) {
         let mut waiting = self.shared.lock();
         if !waiting.ended && self.next == JournalContinuation::Follows {
-            let digest = digest(orders);
+            let digest = digest(commands);
             waiting.entries.extend_from_slice(&digest);
             self.bytes += digest.len() as u64;
         }

@@ -35,7 +35,7 @@ pub trait Os: 'static {
     ///
     /// # Errors
     /// The records cannot be read; the text says why and what to do. The agent does not start.
-    async fn load(&self) -> Result<SavedState, String>;
+    async fn load(&self) -> anyhow::Result<SavedState>;
 
     /// Makes a record durable. [`Outcome::Done`] only after it would survive a power cut.
     ///
@@ -88,7 +88,7 @@ pub trait Os: 'static {
 
     /// Tells the independent guard until when some modules may serve here; `None`: the module does
     /// not serve. Called once for all changes that follow from one input. Must return at once.
-    fn guard(&self, changes: &[(ModuleId, Option<Instant>)]);
+    fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]);
 
     /// Makes the files that [`install`](Self::install) or [`configure`](Self::configure) needs
     /// next, so that these do not wait for a disk on the agent's thread. They report failures.
@@ -101,7 +101,7 @@ pub trait Os: 'static {
     ///
     /// # Errors
     /// The text says why and what to do. Nothing is held for the module then.
-    async fn install(&self, module: &InstalledModule) -> Result<(), String> {
+    async fn install(&self, module: &InstalledModule) -> anyhow::Result<()> {
         let _ = module;
         Ok(())
     }

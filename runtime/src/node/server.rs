@@ -35,7 +35,6 @@ use crate::{
     packages::InstalledModule,
     system::{
         filter::FilterReader,
-        guard::{Deadlines, Guard},
         probe::{Probes, SystemProbes},
         script::{ScriptLineSink, ScriptPlace, ScriptRunner},
         storage::{DiskProbe, PROBE_FILE},
@@ -43,6 +42,7 @@ use crate::{
         vip::{
             AddressPermission, AddressSet, DuplicateDetection, VipSettings, add_all, remove_all,
         },
+        watchdog::{Deadlines, Watchdog},
     },
     volume::path::{DataPath, DataPathOpener},
 };
@@ -66,7 +66,7 @@ pub struct ServerOs<S: ServerSystem, V> {
     modules: RefCell<BTreeMap<ModuleId, Rc<ModuleResources<S, V>>>>,
     open: DataPathOpener<V>,
     reporter: Arc<Reporter>,
-    guard: RefCell<Guard>,
+    watchdog: RefCell<Watchdog>,
     probes: Probes<S::Probes>,
     system: S,
 }
@@ -78,12 +78,13 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
     /// A directory cannot be made, or the kernel refuses a process, a thread or a descriptor.
     pub fn start(
         context: DaemonContext,
-        guard: Command,
+        watchdog: Command,
         open: DataPathOpener<V>,
     ) -> anyhow::Result<Self> {
         const UNPREPARED: &str = "the modules cannot be prepared";
-        let guard = Guard::start(guard, &context.state_dir, context.incarnation.0, S::CLOCK)
-            .context("the guard cannot be started")?;
+        let watchdog =
+            Watchdog::start(watchdog, &context.state_dir, context.incarnation.0, S::CLOCK)
+                .context("the guard cannot be started")?;
         let os = Self {
             system: S::start(&context).context(UNPREPARED)?,
             state_dir: context.state_dir,
@@ -91,7 +92,7 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
             modules: RefCell::default(),
             open,
             reporter: context.reporter,
-            guard: RefCell::new(guard),
+            watchdog: RefCell::new(watchdog),
             probes: Probes::new(context.inbox, context.neighbours),
         };
         for module in context.modules.values() {
@@ -102,10 +103,10 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
     }
 
     /// Prepares what a module needs on this node.
-    fn take_in(&self, module: &InstalledModule) -> Result<(), String> {
+    fn take_in(&self, module: &InstalledModule) -> anyhow::Result<()> {
         let volume = (self.open)(module)?;
-        let scripts = RefCell::new(self.scripts_of(module).map_err(|error| error.to_string())?);
-        let (written, id) = (self.guard.borrow().written(), module.id);
+        let scripts = RefCell::new(self.scripts_of(module)?);
+        let (written, id) = (self.watchdog.borrow().written(), module.id);
         let allowed = AddressPermission::new(move || written.allows(id, S::CLOCK));
         let addresses = Arc::new(self.system.addresses(VipSettings::of(&module.config), allowed));
         self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
@@ -137,15 +138,15 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
     }
 
     /// Makes the guard read again which modules there are.
-    async fn tell_guard(&self) -> Result<(), String> {
-        let pipes = self.guard.borrow().pipes();
-        on_a_thread(move || pipes.read_modules()).await.map_err(|error| format!("guard: {error}"))
+    async fn tell_watchdog(&self) -> anyhow::Result<()> {
+        let pipes = self.watchdog.borrow().pipes();
+        on_a_thread(move || pipes.read_modules()).await.context("guard")
     }
 
     /// Modules whose application, address and mounts an earlier run left in place, and until when
     /// its guard lets each go on. The guard stops watching the others, which are then cleaned up.
     fn running(&self) -> Deadlines {
-        let mut guard = self.guard.borrow_mut();
+        let mut watchdog = self.watchdog.borrow_mut();
         let now = S::CLOCK();
         let stands = |(module, until): &(&ModuleId, &Instant)| {
             let leaves = self.leaves(**module);
@@ -153,10 +154,10 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
                 && leaves.is_some_and(|l| l.volume.as_ref().is_none_or(V::mounts_outlived))
         };
         let running: Deadlines =
-            guard.told().iter().filter(stands).map(|(id, until)| (*id, *until)).collect();
-        let others = guard.told().keys().filter(|id| !running.contains_key(id));
+            watchdog.told().iter().filter(stands).map(|(id, until)| (*id, *until)).collect();
+        let others = watchdog.told().keys().filter(|id| !running.contains_key(id));
         let others: Vec<_> = others.map(|id| (*id, None)).collect();
-        if let Err(error) = guard.tell(&others) {
+        if let Err(error) = watchdog.tell(&others) {
             self.complain(format!("the guard cannot be told that modules end: {error}"));
         }
         running
@@ -179,10 +180,10 @@ pub async fn on_a_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 's
     }
 }
 
-fn outcome(result: Result<(), String>) -> Outcome {
+fn outcome(result: Result<(), impl Into<anyhow::Error>>) -> Outcome {
     match result {
         Ok(()) => Outcome::Done,
-        Err(error) => Outcome::Failed(error),
+        Err(error) => Outcome::Failed(crate::terminal::told(&error.into())),
     }
 }
 
@@ -202,8 +203,8 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         }
     }
 
-    async fn load(&self) -> Result<SavedState, String> {
-        let (mut saved, complaints) = self.records.load().map_err(|error| error.to_string())?;
+    async fn load(&self) -> anyhow::Result<SavedState> {
+        let (mut saved, complaints) = self.records.load()?;
         complaints.into_iter().for_each(|text| self.complain(text));
         saved.running = self.running();
         Ok(saved)
@@ -211,7 +212,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     async fn persist(&self, record: Record) -> Outcome {
         let records = self.records.clone();
-        outcome(on_a_thread(move || records.save(&record).map_err(|e| e.to_string())).await)
+        outcome(on_a_thread(move || records.save(&record)).await)
     }
 
     async fn run_script(&self, module: ModuleId, call: ScriptCall) -> ScriptEnd {
@@ -224,7 +225,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
     async fn kill_scripts(&self, module: ModuleId) -> Outcome {
         let Some(scripts) = self.scripts(module) else { return Outcome::Done };
         // The peer starts its services next. Those of a module that does not serve are not Havre's.
-        let is_primary = self.guard.borrow().told().contains_key(&module)
+        let is_primary = self.watchdog.borrow().told().contains_key(&module)
             && self.leaves(module).is_some_and(|leaves| leaves.mode != ServiceMode::Farm);
         let starter = Arc::clone(&scripts);
         let services = is_primary.then(|| spawn_blocking(move || starter.kill_services()));
@@ -232,7 +233,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         if let Some(services) = services {
             let _ = services.await;
         }
-        outcome(killed.map(drop).map_err(|error| error.to_string()))
+        outcome(killed.map(drop))
     }
 
     async fn address(&self, module: ModuleId, request: AddressRequest) -> Outcome {
@@ -246,11 +247,11 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
             AddressRequest::Add(all) | AddressRequest::Take(all) => {
                 // The order is noted on this thread, so that a removal that comes next finds it
                 // even if the work has not begun.
-                let order = |vip: VirtualIp| {
-                    let order = addresses.order(vip.addr);
-                    (vip, order)
+                let command = |vip: VirtualIp| {
+                    let command = addresses.command(vip.addr);
+                    (vip, command)
                 };
-                let all: Vec<_> = all.into_iter().map(order).collect();
+                let all: Vec<_> = all.into_iter().map(command).collect();
                 outcome(on_a_thread(move || add_all(&*addresses, &all, look)).await)
             }
             AddressRequest::Remove(all) => outcome(remove_all(&*addresses, &all)),
@@ -259,9 +260,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
                 Outcome::Done
             }
             AddressRequest::Look(all) => {
-                let look = move || {
-                    all.iter().try_for_each(|vip| addresses.look(vip).map_err(|e| e.to_string()))
-                };
+                let look = move || all.iter().try_for_each(|vip| addresses.look(vip));
                 outcome(on_a_thread(look).await)
             }
         }
@@ -306,24 +305,24 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         {
             let (path, records) = (self.state_dir.join(PROBE_FILE), self.records.clone());
             let probe = move || match (DiskProbe { module, max_age }).at(&path) {
-                Outcome::Done => outcome(records.prove(module).map_err(|error| error.to_string())),
+                Outcome::Done => outcome(records.prove(module)),
                 failed => failed,
             };
             return on_a_thread(probe).await;
         }
         let Some(leaves) = self.leaves(module) else { return unknown(module) };
         match &leaves.volume {
-            Some(volume) => volume.order(request).await,
+            Some(volume) => volume.command(request).await,
             None => Outcome::Done,
         }
     }
 
-    fn guard(&self, changes: &[(ModuleId, Option<Instant>)]) {
-        if let Err(error) = self.guard.borrow_mut().tell(changes) {
+    fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]) {
+        if let Err(error) = self.watchdog.borrow_mut().tell(changes) {
             // What stands in its file is older, so it acts too early rather than too late.
             self.complain(format!("the guard cannot be told how long it may wait: {error}"));
         }
-        self.system.guarded(self.guard.borrow().told());
+        self.system.supervised(self.watchdog.borrow().told());
     }
 
     async fn make_files(&self, module: &InstalledModule) {
@@ -331,8 +330,8 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         on_a_thread(move || make(&state_dir, &module)).await;
     }
 
-    async fn install(&self, module: &InstalledModule) -> Result<(), String> {
-        self.tell_guard().await?;
+    async fn install(&self, module: &InstalledModule) -> anyhow::Result<()> {
+        self.tell_watchdog().await?;
         self.take_in(module)
     }
 
@@ -343,8 +342,8 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         if let Some(volume) = removed.and_then(Rc::into_inner).and_then(|it| it.volume) {
             volume.end().await;
         }
-        if let Err(error) = self.tell_guard().await {
-            self.complain(error);
+        if let Err(error) = self.tell_watchdog().await {
+            self.complain(error.to_string());
         }
     }
 

@@ -64,7 +64,7 @@ pub trait WitnessOs: 'static {
     /// # Errors
     /// They cannot be read; the text says why and what to do. The witness does not start: an
     /// arbiter that forgets what it promised must not go on.
-    async fn load(&self) -> Result<BTreeMap<WitnessKey, WitnessRecord>, String>;
+    async fn load(&self) -> anyhow::Result<BTreeMap<WitnessKey, WitnessRecord>>;
 
     /// Makes a record durable; returns whether that succeeded.
     async fn persist(&self, key: WitnessKey, record: WitnessRecord) -> bool;
@@ -121,7 +121,7 @@ pub async fn run<N: Net, O: WitnessOs>(
     net: N,
     os: Rc<O>,
     clusters: impl IntoIterator<Item = Sealer>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let saved = os.load().await?;
     let mut modules: BTreeMap<ClusterId, BTreeSet<ModuleId>> = BTreeMap::new();
     for (cluster, module) in saved.keys() {
@@ -235,7 +235,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         };
         let (sealer, gate) = self.clusters.get_mut(&cluster).ok_or(Rejected::UnknownCluster)?;
         let nodes = ServedNodes(&*self.os, cluster);
-        let outcome = gate.receive(now, sealer, (&self.net, &nodes), datagram)?;
+        let outcome = gate.receive(now, sealer, &self.net, &nodes, datagram)?;
         gate.take_reports().iter().for_each(|report| warn!(%cluster, "{report}"));
         Ok(match outcome {
             GateOutcome::Message { from, message, .. } => Some((cluster, from, message)),
@@ -251,8 +251,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
     }
 
     fn perform(&mut self) {
-        let orders: Vec<WitnessAction<WitnessKey>> = self.out.drain().collect();
-        for action in orders {
+        let commands: Vec<WitnessAction<WitnessKey>> = self.out.drain().collect();
+        for action in commands {
             match action {
                 WitnessAction::Persist { op, key, record } => {
                     let os = Rc::clone(&self.os);

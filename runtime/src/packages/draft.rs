@@ -19,7 +19,11 @@ use super::{
     ConfigurationPreview, EXPANDED, EarlierConfiguration, ModuleError, ModuleFolders, check_name,
     choose_id, failed, fit, numbered,
 };
-use crate::packages::archive::{CONFIGURATION, Package};
+use crate::packages::{
+    ModuleText,
+    archive::{CONFIGURATION, Package},
+    fit::ConfigText,
+};
 
 /// Previews share one temporary folder, so that crashes leave no more than one behind.
 static PREVIEW: Mutex<()> = Mutex::new(());
@@ -46,7 +50,12 @@ impl ModuleFolders {
     ) -> Result<Vec<Diagnostic>, ModuleError> {
         check_name(name)?;
         let (id, active) = (choose_id(name, None, &self.installed()?)?, self.active_dir());
-        match self.parse_beside((&active.join(name), text), (name, id), &active, cluster) {
+        match self.parse_beside(
+            ModuleText { dir: &active.join(name), text },
+            (name, id),
+            &active,
+            cluster,
+        ) {
             Ok(module) => Ok(module.notices),
             Err(ModuleError::Config(errors)) => Ok(errors.0),
             Err(error) => Err(error),
@@ -59,14 +68,15 @@ impl ModuleFolders {
     /// It could not be applied here.
     pub fn preview(
         &self,
-        (name, id): (&str, ModuleId),
+        name: &str,
+        id: ModuleId,
         package: &Package,
         cluster: &ClusterConfig,
     ) -> Result<ConfigurationPreview, ModuleError> {
         check_name(name)?;
         let _turn = PREVIEW.lock().unwrap_or_else(PoisonError::into_inner);
         let unpacked = self.unpack(".preview", package)?;
-        self.outlook_of(unpacked.path(), (name, id), cluster)
+        self.outlook_of(unpacked.path(), name, id, cluster)
     }
 
     /// As [`preview`](Self::preview), for a change of the active module of that name.
@@ -75,15 +85,19 @@ impl ModuleFolders {
     /// It could not be applied here, or names a new directory that does not exist.
     pub fn preview_change(
         &self,
-        (name, id): (&str, ModuleId),
+        name: &str,
+        id: ModuleId,
         package: &Package,
         cluster: &ClusterConfig,
     ) -> Result<ConfigurationPreview, ModuleError> {
-        let preview = self.preview((name, id), package, cluster)?;
+        let preview = self.preview(name, id, package, cluster)?;
         let Some(active) = self.active_named(name, cluster) else { return Ok(preview) };
         let text =
             package.files.get(CONFIGURATION).map(|file| String::from_utf8_lossy(&file.bytes));
-        let source = (Path::new(CONFIGURATION), text.as_deref().unwrap_or_default());
+        let source = ConfigText {
+            file: Path::new(CONFIGURATION),
+            text: text.as_deref().unwrap_or_default(),
+        };
         let missing = missing_directories(source, &active.config, &preview.module.config);
         if missing.is_empty() {
             Ok(preview)
@@ -96,7 +110,7 @@ impl ModuleFolders {
 /// A misspelt directory would stop the application and keep it from starting again. Those that are
 /// replicated now are not looked at: they are this daemon's own mounts.
 fn missing_directories(
-    source: (&Path, &str),
+    source: ConfigText<'_>,
     old: &ModuleConfig,
     new: &ModuleConfig,
 ) -> Vec<Diagnostic> {

@@ -98,8 +98,8 @@ fn attribute(element: &str, name: &str) -> Option<std::ops::Range<usize>> {
 mod tests {
     use super::*;
 
-    fn set(text: &str, name: &str, value: &str) -> Result<String, String> {
-        filled(text, &[(name.to_owned(), value.to_owned())]).map_err(|error| error.to_string())
+    fn set(text: &str, name: &str, value: &str) -> Result<String, ModuleError> {
+        filled(text, &[(name.to_owned(), value.to_owned())])
     }
 
     #[test]
@@ -115,10 +115,10 @@ mod tests {
     #[test]
     fn a_macro_that_is_not_there_is_told_with_those_that_are() {
         let text = "<safe><macro name=\"IP\" value=\"\"/><macro name=\"DIR\" value=\"\"/></safe>";
-        let error = set(text, "VIP", "x").expect_err("there is none");
+        let error = set(text, "VIP", "x").expect_err("there is none").to_string();
         assert!(error.contains("VIP") && error.contains("IP, DIR"), "{error}");
         for broken in ["<macro", "<macro name=\"IP", "<macro name=IP value=1>", "<!-- <macro", ""] {
-            set(broken, "IP", "x").expect_err("there is none");
+            set(broken, "IP", "x").expect_err("there is none").to_string();
         }
     }
 }

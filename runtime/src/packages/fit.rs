@@ -14,7 +14,7 @@ use std::{
 
 use havre_core::config::{
     cluster::ClusterConfig,
-    error::{Diagnostic, Severity},
+    error::{Diagnostic, DiagnosticKind, Severity},
     module::{ModuleConfig, NodeOccupancy},
 };
 
@@ -49,29 +49,39 @@ impl<'a> ModuleSurroundings<'a> {
     /// Those of the parser's findings that hold here, and what else does not fit.
     pub fn check(
         &self,
-        (file, text): (&Path, &str),
+        file: &Path,
+        text: &str,
         config: &ModuleConfig,
         parsed: Vec<Diagnostic>,
     ) -> Vec<Diagnostic> {
         let mut found = self.relevant(parsed);
-        found.extend(system::check((file, text), config, self.system));
-        found.extend(disks::check((file, text), config, self));
-        found.extend(classes::check((file, text), config));
+        found.extend(system::check(ConfigText { file, text }, config, self.system));
+        found.extend(disks::check(ConfigText { file, text }, config, self));
+        found.extend(classes::check(file, text, config));
         found.extend(programs::check(file, text, config, self.system));
         if let Some(cluster) = self.cluster {
-            found.extend(far_addresses(file, text, config, (cluster, &MachineNetworks::own())));
+            found.extend(far_addresses(file, text, config, cluster, &MachineNetworks::own()));
         }
         found
     }
 
     pub fn relevant(&self, mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
-        found.retain(|one| self.system == HostSystem::Linux || !one.concerns_only_linux());
+        found.retain(|one| {
+            self.system == HostSystem::Linux || one.kind != DiagnosticKind::LinuxLimit
+        });
         found
     }
 }
 
+/// A `userconfig.xml` and its text, in which findings get their line and column.
+#[derive(Clone, Copy)]
+pub(super) struct ConfigText<'a> {
+    pub(super) file: &'a Path,
+    pub(super) text: &'a str,
+}
+
 pub(super) fn finding(
-    (file, text): (&Path, &str),
+    ConfigText { file, text }: ConfigText<'_>,
     word: &str,
     severity: Severity,
     message: String,
@@ -83,7 +93,15 @@ pub(super) fn finding(
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
     let number = |count| u32::try_from(count).unwrap_or(u32::MAX);
     let (file, remedy) = (file.to_owned(), remedy.to_owned());
-    Diagnostic { file, line: number(line), column: number(column), severity, message, remedy }
+    Diagnostic {
+        file,
+        line: number(line),
+        column: number(column),
+        severity,
+        message,
+        remedy,
+        ..Diagnostic::default()
+    }
 }
 
 /// The addresses and networks of a machine.
@@ -157,7 +175,8 @@ fn far_addresses(
     file: &Path,
     text: &str,
     config: &ModuleConfig,
-    (cluster, machine): (&ClusterConfig, &MachineNetworks),
+    cluster: &ClusterConfig,
+    machine: &MachineNetworks,
 ) -> Vec<Diagnostic> {
     let nodes = cluster.lans.iter().flat_map(|lan| &lan.nodes);
     let nodes: Vec<IpAddr> = nodes.filter_map(|node| node.addr.parse().ok()).collect();
@@ -170,15 +189,15 @@ fn far_addresses(
             same.peek().is_none() || same.any(|node| share(addr, *node, bits))
         }
     };
-    let cards = config.interfaces.iter().filter(|card| card.name.is_none());
-    let far = cards.flat_map(|card| &card.addresses).filter(|one| !reached(one.addr));
+    let nics = config.interfaces.iter().filter(|nic| nic.name.is_none());
+    let far = nics.flat_map(|nic| &nic.addresses).filter(|one| !reached(one.addr));
     let tell = |one: &havre_core::config::module::VirtualAddrConfig| {
         let addr = one.addr;
         let where_ = if is_node { "this node" } else { "the nodes of cluster.xml" };
         let message = format!("the virtual address {addr} is in no network of {where_}");
         let remedy = "use a free address of the nodes' network, or name the card: \
                       <interface name=\"...\">";
-        finding((file, text), &addr.to_string(), Severity::Warning, message, remedy)
+        finding(ConfigText { file, text }, &addr.to_string(), Severity::Warning, message, remedy)
     };
     far.map(tell).collect()
 }
@@ -211,13 +230,13 @@ mod tests {
         let file = Path::new("u.xml");
         let parsed = config::module::parse(file, &xml, &cluster, &BTreeMap::new());
         let config = parsed.expect("good elsewhere").value;
-        let found = far_addresses(file, &xml, &config, (&cluster, machine));
+        let found = far_addresses(file, &xml, &config, &cluster, machine);
         found.iter().map(ToString::to_string).collect()
     }
 
-    fn vip(addr: &str, card: &str) -> String {
+    fn vip(addr: &str, nic: &str) -> String {
         format!(
-            "<vip><interface_list><interface {card}><real_interface><virtual_addr addr=\"{addr}\"/>\
+            "<vip><interface_list><interface {nic}><real_interface><virtual_addr addr=\"{addr}\"/>\
              </real_interface></interface></interface_list></vip>"
         )
     }

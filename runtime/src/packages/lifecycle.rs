@@ -106,7 +106,15 @@ pub fn package_at(from: &Path, values: &[(String, String)]) -> Result<Package, M
 /// A notice about a package as a whole.
 fn notice(package: &Path, message: String) -> Diagnostic {
     let (file, remedy) = (package.to_owned(), String::new());
-    Diagnostic { file, line: 1, column: 1, severity: Severity::Notice, message, remedy }
+    Diagnostic {
+        file,
+        line: 1,
+        column: 1,
+        severity: Severity::Notice,
+        message,
+        remedy,
+        ..Diagnostic::default()
+    }
 }
 
 /// Names each script that SafeKit would call and Havre never does.
@@ -202,7 +210,7 @@ impl ModuleFolders {
         let id = choose_id(name, id, &self.installed()?)?;
         let target = self.installed_dir().join(name);
         let (module, missing) =
-            match self.read_beside(from, (name, id), &self.installed_dir(), cluster) {
+            match self.read_beside(from, name, id, &self.installed_dir(), cluster) {
                 Ok(module) => (Some(module), Vec::new()),
                 Err(ModuleError::Config(errors))
                     if blanks == BlankValues::Taken
@@ -249,7 +257,7 @@ impl ModuleFolders {
     ) -> Result<InstalledModule, ModuleError> {
         let id = self.number_of(name)?;
         let from = self.installed_dir().join(name);
-        let checked = self.read_beside(&from, (name, id), &self.active_dir(), cluster)?;
+        let checked = self.read_beside(&from, name, id, &self.active_dir(), cluster)?;
         let target = self.active_dir().join(name);
         history::keep(&self.kept_dir(), name, &target)?;
         let copy = self.expanded_copy(&from, name)?;
@@ -268,16 +276,17 @@ impl ModuleFolders {
     ) -> Result<ConfigurationPreview, ModuleError> {
         let id = self.number_of(name)?;
         let dir = self.installed_dir().join(name);
-        self.outlook_of(&dir, (name, id), cluster)
+        self.outlook_of(&dir, name, id, cluster)
     }
 
     pub(super) fn outlook_of(
         &self,
         dir: &Path,
-        (name, id): (&str, ModuleId),
+        name: &str,
+        id: ModuleId,
         cluster: &ClusterConfig,
     ) -> Result<ConfigurationPreview, ModuleError> {
-        let module = self.read_beside(dir, (name, id), &self.active_dir(), cluster)?;
+        let module = self.read_beside(dir, name, id, &self.active_dir(), cluster)?;
         let active = self.active_dir().join(name);
         if !active.is_dir() {
             return Ok(ConfigurationPreview {
@@ -304,7 +313,7 @@ impl ModuleFolders {
             };
             changes.push(ConfigurationChange { place, from, to, live: true });
         }
-        let before = self.read_beside(&active, (name, id), &self.active_dir(), cluster);
+        let before = self.read_beside(&active, name, id, &self.active_dir(), cluster);
         let same_number = numbered(&self.active_dir())?.contains(&(name.to_owned(), id));
         // An active configuration that cannot be read any more can only be replaced as a whole.
         let needs_stop = !same_number
@@ -331,7 +340,7 @@ impl ModuleFolders {
         check_name(name)?;
         let id = choose_id(name, Some(id), &self.installed()?)?;
         let unpacked = self.unpack(name, package)?;
-        let mut outlook = self.outlook_of(unpacked.path(), (name, id), cluster)?;
+        let mut outlook = self.outlook_of(unpacked.path(), name, id, cluster)?;
         let staged = self.staged_dir().join(name);
         folder::replace(unpacked.path(), &staged, &id.0.to_string(), &[])?;
         outlook.module.dir = staged;
@@ -449,7 +458,7 @@ impl ModuleFolders {
     /// It is not installed, or is active.
     pub fn uninstall(&self, name: &str) -> Result<PathBuf, ModuleError> {
         let id = self.number_of(name)?;
-        if self.active_dir().join(name).is_dir() {
+        if self.is_active(name) {
             return Err(ModuleError::Active(name.to_owned()));
         }
         let dir = self.installed_dir().join(name);
@@ -459,6 +468,11 @@ impl ModuleFolders {
         folder::remove(&self.state_dir.join("volume").join(name))?;
         folder::remove(&dir)?;
         Ok(package)
+    }
+
+    /// Whether the module is configured, so that the daemon runs it.
+    pub fn is_active(&self, name: &str) -> bool {
+        self.active_dir().join(name).is_dir()
     }
 
     /// Packs the installed folder of a module.

@@ -15,7 +15,7 @@ use havre_core::{
 
 use super::fit::finding;
 use crate::{
-    packages::archive::is_batch_file,
+    packages::{archive::is_batch_file, fit::ConfigText},
     system::{host::HostSystem, plain},
 };
 
@@ -31,7 +31,7 @@ pub(super) fn check(
         return Vec::new();
     };
     let warn = |word: &str, message: String, remedy: &str| {
-        finding((file, text), word, Severity::Warning, message, remedy)
+        finding(ConfigText { file, text }, word, Severity::Warning, message, remedy)
     };
     let lacks = |name: &str| system.find_program(&bin, name).is_none();
     let checkers = config.checks.checkers.iter().filter_map(|checker| match &checker.kind {

@@ -5,23 +5,23 @@
 
 use std::path::Path;
 
-use havre_core::config::error::{ConfigErrors, Diagnostic, Severity};
+use havre_core::config::error::{ConfigErrors, Diagnostic, DiagnosticKind, Severity};
 
 use super::{fill, fit::finding};
+use crate::packages::fit::ConfigText;
 
 const MACRO: &str = "NEEDS_HAVRE";
 const OWN: &str = env!("CARGO_PKG_VERSION");
-/// How the parser words an element and an attribute that it does not know.
-const UNKNOWN_NAMES: [&str; 2] = ["> is not known inside <", "> has no attribute "];
 
 /// Has `parse` read a configuration unless it needs a later release, and says so where that may be
 /// the cause of its errors.
 pub fn parsed<T>(
-    (file, text): (&Path, &str),
+    file: &Path,
+    text: &str,
     parse: impl FnOnce() -> Result<T, ConfigErrors>,
 ) -> Result<T, ConfigErrors> {
     if let Some((message, remedy)) = unmet_need(text) {
-        let found = finding((file, text), MACRO, Severity::Error, message, remedy);
+        let found = finding(ConfigText { file, text }, MACRO, Severity::Error, message, remedy);
         return Err(ConfigErrors(vec![found]));
     }
     parse().map_err(|ConfigErrors(mut found)| {
@@ -37,8 +37,7 @@ pub fn parsed<T>(
 }
 
 fn may_be_new(found: &Diagnostic) -> bool {
-    let misspelt = found.remedy.starts_with("did you mean");
-    !misspelt && UNKNOWN_NAMES.iter().any(|words| found.message.contains(words))
+    found.kind == DiagnosticKind::UnknownName && found.suggestion.is_none()
 }
 
 fn unmet_need(text: &str) -> Option<(String, &'static str)> {

@@ -91,7 +91,15 @@ pub fn diagnosis(file: &Path) -> Option<Diagnostic> {
     };
     let message = format!("the script {name} is never called");
     let (file, remedy) = (file.to_owned(), remedy.to_owned());
-    Some(Diagnostic { file, line: 1, column: 1, severity: Severity::Notice, message, remedy })
+    Some(Diagnostic {
+        file,
+        line: 1,
+        column: 1,
+        severity: Severity::Notice,
+        message,
+        remedy,
+        ..Diagnostic::default()
+    })
 }
 
 /// Runs those of the scripts that the module has, up to the first that fails. Blocks.
@@ -110,7 +118,7 @@ pub fn run(state_dir: &Path, module: &InstalledModule, scripts: &[SetupScript]) 
         };
         let (output, ended) = match run_one(state_dir, module, &path) {
             Ok(done) => done,
-            Err(error) => (String::new(), Err(format!("cannot be run: {error}"))),
+            Err(error) => (String::new(), Err(ScriptFailure::Start(error))),
         };
         let lines = output.lines().take(LINES_MAX);
         let lines = lines.map(|line| line.trim_end().replace(char::is_control, " "));
@@ -123,12 +131,22 @@ pub fn run(state_dir: &Path, module: &InstalledModule, scripts: &[SetupScript]) 
     report
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ScriptFailure {
+    #[error("cannot be run: {0}")]
+    Start(io::Error),
+    #[error("failed ({0})")]
+    Status(std::process::ExitStatus),
+    #[error("was killed: it ran for more than {} s", SETUP_LIMIT.as_secs())]
+    TimedOut,
+}
+
 /// Runs one script to its end, or to its limit: what it printed, and how it failed.
 fn run_one(
     state_dir: &Path,
     module: &InstalledModule,
     path: &Path,
-) -> io::Result<(String, Result<(), String>)> {
+) -> io::Result<(String, Result<(), ScriptFailure>)> {
     let places = places(state_dir, &module.name);
     let [(_, safe), (_, safe_bin), (_, safe_var), _, _, (_, user_var)] = &places;
     put_commands(safe, safe_bin)?;
@@ -169,8 +187,8 @@ fn run_one(
     };
     let ended = match wait(&mut child, SETUP_LIMIT)? {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(format!("failed ({status})")),
-        None => Err(format!("was killed: it ran for more than {} s", SETUP_LIMIT.as_secs())),
+        Some(status) => Err(ScriptFailure::Status(status)),
+        None => Err(ScriptFailure::TimedOut),
     };
     let mut bytes = Vec::new();
     File::open(&printed.0)?.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;

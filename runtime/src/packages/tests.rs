@@ -344,7 +344,7 @@ fn an_editor_is_kept_from_replicating_a_directory_that_does_not_exist() {
     let preview = |name: &str| {
         let rfs = format!("<rfs><replicated dir=\"{}\"/></rfs>", data.path().join(name).display());
         let package = Package::of_folder(folder(&GOOD.replace("<user/>", &rfs)).path());
-        modules.preview_change(("db", id), &package.expect("packs"), &cluster()).map(drop)
+        modules.preview_change("db", id, &package.expect("packs"), &cluster()).map(drop)
     };
     preview("bin").expect("it exists");
     assert!(preview("bni").expect_err("misspelt").to_string().contains("there is no directory"));

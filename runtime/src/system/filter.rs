@@ -28,7 +28,7 @@ pub struct GroupPackets {
     pub packets: BTreeMap<String, u64>,
 }
 
-type FilterRead = dyn Fn(ModuleId) -> Result<Vec<FilterStatus>, String> + Send + Sync;
+type FilterRead = dyn Fn(ModuleId) -> anyhow::Result<Vec<FilterStatus>> + Send + Sync;
 
 /// Reads what the filters of a module counted.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub struct FilterReader(Arc<FilterRead>);
 impl FilterReader {
     /// `read` may block for some milliseconds, while a filter is being changed.
     pub fn new(
-        read: impl Fn(ModuleId) -> Result<Vec<FilterStatus>, String> + Send + Sync + 'static,
+        read: impl Fn(ModuleId) -> anyhow::Result<Vec<FilterStatus>> + Send + Sync + 'static,
     ) -> Self {
         Self(Arc::new(read))
     }
@@ -51,7 +51,7 @@ impl FilterReader {
     ///
     /// # Errors
     /// The kernel does not give the numbers; the text says why.
-    pub fn read(&self, module: ModuleId) -> Result<Vec<FilterStatus>, String> {
+    pub fn read(&self, module: ModuleId) -> anyhow::Result<Vec<FilterStatus>> {
         (self.0)(module)
     }
 }

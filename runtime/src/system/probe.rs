@@ -2,6 +2,7 @@
 //! [`SystemProbes`].
 
 mod checkers;
+mod error;
 mod health;
 pub(crate) mod names;
 mod neighbour;
@@ -21,6 +22,7 @@ pub use neighbour::module_of_node;
 use processes::{ProcessOrigin, ProcessSearch};
 pub use tcp::connects;
 
+pub use self::error::ProbeError;
 use crate::system::script::ScriptPlace;
 
 /// Limit of a probe whose checker sets none.
@@ -69,7 +71,7 @@ pub trait SystemProbes: Default + 'static {
         arg_regex: Option<&str>,
         origin: ProcessOrigin,
         programs: Option<&Self::Programs>,
-    ) -> Result<Self::Processes, String>;
+    ) -> Result<Self::Processes, ProbeError>;
 
     fn service(name: &str) -> Finding;
 
@@ -91,9 +93,9 @@ pub trait SystemProbes: Default + 'static {
     );
 }
 
-async fn first_address(name: &str) -> Result<IpAddr, String> {
+async fn first_address(name: &str) -> Result<IpAddr, ProbeError> {
     let found = names::addresses(name, 0).await?;
-    found.first().map(|found| found.ip()).ok_or_else(|| format!("{name} has no address"))
+    found.first().map(|found| found.ip()).ok_or_else(|| ProbeError::NoAddress(name.to_owned()))
 }
 
 /// What `havre kill` does to the processes that it finds.

@@ -11,20 +11,20 @@ use havre_core::{
 /// The virtual addresses of one module.
 pub trait AddressSet: Send + Sync + 'static {
     /// Names the address, and says what to do.
-    type Error: fmt::Display;
+    type Error: std::error::Error + Send + Sync + 'static;
 
     /// Whether there is an interface for an address. Nothing is set, and no other host is asked.
     fn look(&self, vip: &VirtualIp) -> Result<(), Self::Error>;
 
     /// Notes an order to set an address, for [`carry_out`](Self::carry_out) on another thread: a
     /// removal from now on overtakes it, whether that thread has begun or not.
-    fn order(&self, addr: IpAddr) -> AddOrder;
+    fn command(&self, addr: IpAddr) -> AddTicket;
 
     /// Sets and announces an address, unless another host has it. Blocks, for seconds if one has.
     fn carry_out(
         &self,
         vip: &VirtualIp,
-        order: AddOrder,
+        command: AddTicket,
         look: DuplicateDetection,
     ) -> Result<(), Self::Error>;
 
@@ -114,7 +114,7 @@ impl fmt::Debug for AddressPermission {
 
 /// The place of one order among those that concern an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AddOrder(pub u64);
+pub struct AddTicket(pub u64);
 
 /// How carefully to look for another host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,30 +161,30 @@ pub fn is_host(address: IpAddr, prefix: u8) -> bool {
 /// Sets all of them, or none.
 pub(crate) fn add_all(
     addresses: &impl AddressSet,
-    all: &[(VirtualIp, AddOrder)],
+    all: &[(VirtualIp, AddTicket)],
     look: DuplicateDetection,
-) -> Result<(), String> {
-    for (index, (vip, order)) in all.iter().enumerate() {
-        if let Err(error) = addresses.carry_out(vip, *order, look) {
+) -> anyhow::Result<()> {
+    for (index, (vip, command)) in all.iter().enumerate() {
+        if let Err(error) = addresses.carry_out(vip, *command, look) {
             for (set, _) in &all[..index] {
                 if let Err(second) = addresses.remove(set.addr) {
-                    return Err(format!("{error}; and {second}"));
+                    anyhow::bail!("{error}; and {second}");
                 }
             }
-            return Err(error.to_string());
+            anyhow::bail!("{error}");
         }
     }
     Ok(())
 }
 
 /// Removes all of them, whatever happens to one.
-pub(crate) fn remove_all(addresses: &impl AddressSet, all: &[VirtualIp]) -> Result<(), String> {
+pub(crate) fn remove_all(addresses: &impl AddressSet, all: &[VirtualIp]) -> anyhow::Result<()> {
     let errors: Vec<String> = all
         .iter()
         .filter_map(|vip| addresses.remove(vip.addr).err())
         .map(|error| error.to_string())
         .collect();
-    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
+    if errors.is_empty() { Ok(()) } else { Err(anyhow::anyhow!(errors.join("; "))) }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use havre_core::{
     replication::stream::{StreamMessage as _, ToSource},
     time::Instant,
 };
+use havre_replication::ReplicationError;
 use rustix::event::PollFd;
 
 use super::{
@@ -44,10 +45,10 @@ impl SourceConnection {
         Self { link, connection: None, connecting: None, leaving: None }
     }
 
-    pub fn connect(&mut self, now: Instant) -> Result<(), String> {
+    pub fn connect(&mut self, now: Instant) -> Result<(), ReplicationError> {
         let from = Some(self.link.listen).filter(|from| !from.ip().is_unspecified());
         let made = StreamConnection::connect(self.link.peer, from, &self.link.security);
-        self.connection = Some(made.map_err(|error| connection_in_words(&error, self.link.peer))?);
+        self.connection = Some(made.map_err(|error| failure(&error, self.link.peer))?);
         self.connecting = Some(now + CONNECT_LIMIT);
         Ok(())
     }
@@ -71,15 +72,15 @@ impl SourceConnection {
         }
     }
 
-    pub fn flush(&mut self) -> Result<(), String> {
+    pub fn flush(&mut self) -> Result<(), ReplicationError> {
         let flushed = self.connection.as_mut().map_or(Ok(()), StreamConnection::flush);
-        flushed.map_err(|error| connection_in_words(&error, self.link.peer))
+        flushed.map_err(|error| failure(&error, self.link.peer))
     }
 
     /// Takes what the socket has.
-    pub fn receive(&mut self, now: Instant) -> Result<FromSource, String> {
+    pub fn receive(&mut self, now: Instant) -> Result<FromSource, ReplicationError> {
         self.leaving.take_if(|(connection, until)| connection.discard().is_err() || *until <= now);
-        let explain = |error: io::Error| connection_in_words(&error, self.link.peer);
+        let explain = |error: io::Error| failure(&error, self.link.peer);
         if self.connecting.is_some_and(|until| until <= now) {
             return Err(explain(io::ErrorKind::TimedOut.into()));
         }
@@ -99,4 +100,8 @@ impl SourceConnection {
     pub fn deadline(&self) -> Option<Instant> {
         earliest(self.connecting, self.leaving.as_ref().map(|(_, until)| *until))
     }
+}
+
+fn failure(error: &io::Error, peer: std::net::SocketAddr) -> ReplicationError {
+    ReplicationError::Connection { advice: connection_in_words(error, peer), kind: error.kind() }
 }

@@ -46,7 +46,7 @@ mod tests {
     }
 
     /// Lets pauses of so many microseconds pass, and says after how long the loop would sleep.
-    fn patience(idle: &mut IdlePolling, pause: u64) -> u64 {
+    fn grace_period(idle: &mut IdlePolling, pause: u64) -> u64 {
         for turn in 0..20 {
             assert!(!idle.rests(at(turn * pause)), "it looks around first");
             idle.active(at((turn + 1) * pause));
@@ -60,8 +60,8 @@ mod tests {
     #[test]
     fn a_loop_is_patient_only_while_patience_pays() {
         let mut idle = IdlePolling::default();
-        assert_eq!(patience(&mut idle, 30), 80);
-        assert_eq!(patience(&mut idle, 5_000), 15);
-        assert_eq!(patience(&mut idle, 30), 80);
+        assert_eq!(grace_period(&mut idle, 30), 80);
+        assert_eq!(grace_period(&mut idle, 5_000), 15);
+        assert_eq!(grace_period(&mut idle, 30), 80);
     }
 }

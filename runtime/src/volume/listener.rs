@@ -12,6 +12,7 @@ use havre_core::{
     replication::stream::{ToSource, split_frame},
     time::Instant,
 };
+use havre_replication::ReplicationError;
 use rustix::event::{PollFd, PollFlags};
 
 use super::{
@@ -47,7 +48,7 @@ pub struct TargetConnection {
     security: ConnectionSecurity,
     listener: Option<TcpListener>,
     pub connection: Option<StreamConnection>,
-    strangers: Vec<UnidentifiedConnection>,
+    outsiders: Vec<UnidentifiedConnection>,
     refusals: FailedConnections,
     /// When connections without a hello are looked at next, if nothing wakes the loop before.
     look_at: Instant,
@@ -64,7 +65,7 @@ impl TargetConnection {
             security,
             listener: None,
             connection: None,
-            strangers: Vec::new(),
+            outsiders: Vec::new(),
             refusals: FailedConnections::default(),
             look_at: Instant::ZERO,
             expected,
@@ -78,9 +79,12 @@ impl TargetConnection {
     }
 
     /// Lets the target connect.
-    pub fn listen(&mut self) -> Result<(), String> {
+    pub fn listen(&mut self) -> Result<(), ReplicationError> {
         if self.listener.is_none() {
-            let explain = |error: io::Error| port_in_words(&error, self.address, "port");
+            let explain = |error: io::Error| ReplicationError::Connection {
+                advice: port_in_words(&error, self.address, "port"),
+                kind: error.kind(),
+            };
             let listener = transport::listen(self.address, BACKLOG).map_err(explain)?;
             self.listener = Some(listener);
         }
@@ -89,19 +93,19 @@ impl TargetConnection {
 
     pub fn awaited(&self) -> impl Iterator<Item = PollFd<'_>> {
         let listener = self.listener.iter().map(|listener| PollFd::new(listener, PollFlags::IN));
-        let strangers = self.strangers.iter().map(|stranger| &stranger.connection);
-        listener.chain(self.connection.iter().chain(strangers).map(StreamConnection::awaited))
+        let outsiders = self.outsiders.iter().map(|outsider| &outsider.connection);
+        listener.chain(self.connection.iter().chain(outsiders).map(StreamConnection::awaited))
     }
 
     pub fn deadline(&self) -> Instant {
-        let strangers = self.strangers.iter().map(|stranger| stranger.until).min();
-        earliest(strangers, self.refusals.deadline()).unwrap_or(Instant::FAR_FUTURE)
+        let outsiders = self.outsiders.iter().map(|outsider| outsider.until).min();
+        earliest(outsiders, self.refusals.deadline()).unwrap_or(Instant::FAR_FUTURE)
     }
 
     /// The next message of the target among those that have arrived.
-    pub fn message(&mut self) -> Result<Option<ToSource>, String> {
+    pub fn message(&mut self) -> Result<Option<ToSource>, ReplicationError> {
         let Some(connection) = &mut self.connection else { return Ok(None) };
-        let frame = split_frame(connection.input()).map_err(|error| error.to_string())?;
+        let frame = split_frame(connection.input())?;
         let Some((message, _, used)) = frame else { return Ok(None) };
         connection.consume(used);
         Ok(Some(message))
@@ -133,7 +137,7 @@ impl TargetConnection {
         }
         self.look_at = now + LOOK_PERIOD;
         self.accept(now);
-        let greeted = if self.strangers.is_empty() { None } else { self.greet(now) };
+        let greeted = if self.outsiders.is_empty() { None } else { self.greet(now) };
         if let Some(refused) = self.refusals.report(now) {
             tracing::warn!(port = self.address.port(), "refused at the data port: {refused}");
         }
@@ -162,48 +166,48 @@ impl TargetConnection {
     }
 
     /// Keeps a new connection; an earlier one may have to make room.
-    fn admit(&mut self, stranger: UnidentifiedConnection) {
+    fn admit(&mut self, outsider: UnidentifiedConnection) {
         let visitor = |one: &UnidentifiedConnection| UnverifiedConnection {
             from: one.from,
             introduces_itself: one.connection.introduces_itself(),
         };
-        let present: Vec<UnverifiedConnection> = self.strangers.iter().map(visitor).collect();
-        if let Some(index) = must_go(&present, stranger.from, &[self.expected.ip()]) {
-            let gone = self.strangers.remove(index);
+        let present: Vec<UnverifiedConnection> = self.outsiders.iter().map(visitor).collect();
+        if let Some(index) = must_go(&present, outsider.from, &[self.expected.ip()]) {
+            let gone = self.outsiders.remove(index);
             self.refusals.count(gone.from, "it had to make room for further ones");
         }
-        self.strangers.push(stranger);
+        self.outsiders.push(outsider);
     }
 
     /// Takes the first connection that has said hello from those that wait.
     fn greet(&mut self, now: Instant) -> Option<(StreamConnection, ToSource)> {
         let mut greeted = None;
         let mut kept = Vec::new();
-        for mut stranger in std::mem::take(&mut self.strangers) {
-            let connection = &mut stranger.connection;
+        for mut outsider in std::mem::take(&mut self.outsiders) {
+            let connection = &mut outsider.connection;
             let alive = connection.flush().and_then(|()| connection.fill());
             if let Err(error) = alive {
-                self.refuse(stranger.from, &error);
+                self.refuse(outsider.from, &error);
                 continue;
             }
             let hello = match split_frame::<ToSource>(connection.input()) {
                 Ok(Some((message, _, used))) => Some((message, used)),
                 Ok(None) => None,
                 Err(error) => {
-                    self.refusals.count(stranger.from, error);
+                    self.refusals.count(outsider.from, error);
                     continue;
                 }
             };
             match hello {
                 Some((message, used)) if greeted.is_none() && connection.is_established() => {
                     connection.consume(used);
-                    greeted = Some((stranger.connection, message));
+                    greeted = Some((outsider.connection, message));
                 }
-                _ if stranger.until > now => kept.push(stranger),
-                _ => self.refusals.count(stranger.from, "it said nothing"),
+                _ if outsider.until > now => kept.push(outsider),
+                _ => self.refusals.count(outsider.from, "it said nothing"),
             }
         }
-        self.strangers = kept;
+        self.outsiders = kept;
         greeted
     }
 

@@ -1,7 +1,7 @@
 //! A module's data path as the agent's thread sees it: orders go in, news come out.
 
 use havre_core::{
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
     ids::ModuleId,
 };
 use tokio::{sync::mpsc::UnboundedReceiver, task::AbortHandle};
@@ -13,7 +13,7 @@ use crate::{node::agent::Inbox, packages::InstalledModule};
 pub trait DataPath: 'static {
     /// Carries out one order. [`VolumeRequest::Fence`] and [`VolumeRequest::Probe`] may be asked
     /// while another is pending.
-    async fn order(&self, request: VolumeRequest) -> Outcome;
+    async fn command(&self, request: VolumeRequest) -> Outcome;
 
     /// Whether the mounts of an earlier run stand, so that its application may still go on.
     fn mounts_outlived(&self) -> bool;
@@ -27,24 +27,28 @@ pub trait DataPath: 'static {
 }
 
 /// Opens the data path of a module; `None`: it replicates nothing. An error says what to do.
-pub type DataPathOpener<V> = Box<dyn Fn(&InstalledModule) -> Result<Option<V>, String>>;
+pub type DataPathOpener<V> = Box<dyn Fn(&InstalledModule) -> anyhow::Result<Option<V>>>;
 
 /// Passes the news of a data path on to the agent, until it is dropped.
 #[derive(Debug)]
-pub struct NewsRelay(AbortHandle);
+pub struct EventRelay(AbortHandle);
 
-impl NewsRelay {
-    pub fn start(module: ModuleId, mut news: UnboundedReceiver<VolumeNews>, inbox: Inbox) -> Self {
+impl EventRelay {
+    pub fn start(
+        module: ModuleId,
+        mut event: UnboundedReceiver<VolumeEvent>,
+        inbox: Inbox,
+    ) -> Self {
         let task = tokio::task::spawn_local(async move {
-            while let Some(news) = news.recv().await {
-                inbox.volume_news(module, news);
+            while let Some(event) = event.recv().await {
+                inbox.volume_event(module, event);
             }
         });
         Self(task.abort_handle())
     }
 }
 
-impl Drop for NewsRelay {
+impl Drop for EventRelay {
     fn drop(&mut self) {
         // News that it has not passed on yet must not be taken for that of a successor.
         self.0.abort();

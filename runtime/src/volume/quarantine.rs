@@ -13,18 +13,18 @@ mod listing;
 mod question;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
 
-use havre_core::{replication::quarantine::CopyReplacement, status::KeptAside};
+use havre_core::{replication::quarantine::CopyReplacement, status::QuarantinedFiles};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
     listing::{QuarantineFolder, QuarantineReport, QuarantinedFile},
-    question::{CONFIRM_COMMAND, QuarantineQuestion},
+    question::QuarantineQuestion,
 };
 use crate::system::store::Store;
 
@@ -34,6 +34,9 @@ const FOLDERS: &str = "quarantine-folders";
 
 /// The API and a data path both read, change and write the record of folders.
 static FOLDERS_LOCK: Mutex<()> = Mutex::new(());
+
+/// The folders of the modules for which [`QuarantineRecords::has_question`] is true.
+static WITH_QUESTION: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// The obligation to quarantine what a resync overwrites or deletes. It outlasts interruptions and
 /// restarts, and ends when the resync is complete or this node becomes primary.
@@ -90,17 +93,35 @@ impl QuarantineRecords {
     }
 
     pub fn duty(&self) -> io::Result<Option<QuarantineDuty>> {
-        self.read(DUTY)
+        let duty = self.read(DUTY)?;
+        self.remember_question(duty.as_ref());
+        Ok(duty)
     }
 
     pub fn save_duty(&self, duty: &QuarantineDuty) -> io::Result<()> {
+        self.remember_question(Some(duty));
         self.write(DUTY, duty)
     }
 
     /// Removes the duty and any unused consent. This needs no free space.
     pub fn end_duty(&self) -> io::Result<()> {
         self.withdraw_consent()?;
+        self.remember_question(None);
         self.remove(DUTY)
+    }
+
+    /// Whether the duty had a question when this process last read or saved it. This does not touch
+    /// the disk, so the node can report its status while the disk hangs.
+    pub fn has_question(&self) -> bool {
+        WITH_QUESTION.lock().unwrap_or_else(PoisonError::into_inner).contains(&self.folder)
+    }
+
+    fn remember_question(&self, duty: Option<&QuarantineDuty>) {
+        let mut folders = WITH_QUESTION.lock().unwrap_or_else(PoisonError::into_inner);
+        match duty.is_some_and(|duty| duty.question.is_some()) {
+            true => folders.insert(self.folder.clone()),
+            false => folders.remove(&self.folder),
+        };
     }
 
     /// A consent that cannot be read counts as not given.
@@ -122,10 +143,10 @@ impl QuarantineRecords {
     }
 
     /// Records the quarantine folders that exist now, and returns those that are not acknowledged.
-    pub fn note_folders(&self, found: Vec<KeptAside>) -> Vec<KeptAside> {
+    pub fn note_folders(&self, found: Vec<QuarantinedFiles>) -> Vec<QuarantinedFiles> {
         let _alone = FOLDERS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let before = self.folders();
-        let record = |KeptAside { place, entries }| {
+        let record = |QuarantinedFiles { place, entries }| {
             let known = before.iter().find(|folder| folder.place == place);
             let acknowledged = known.map_or(0, |folder| folder.acknowledged.min(entries));
             FolderRecord { place, entries, acknowledged }
@@ -140,15 +161,15 @@ impl QuarantineRecords {
     }
 
     /// The folders that were not acknowledged when they were last counted.
-    pub fn unacknowledged(&self) -> Vec<KeptAside> {
+    pub fn unacknowledged(&self) -> Vec<QuarantinedFiles> {
         unacknowledged(self.folders())
     }
 
     /// Acknowledges these folders up to the given counts, and returns what is still unacknowledged.
-    pub fn acknowledge(&self, seen: &[KeptAside]) -> io::Result<Vec<KeptAside>> {
+    pub fn acknowledge(&self, seen: &[QuarantinedFiles]) -> io::Result<Vec<QuarantinedFiles>> {
         let _alone = FOLDERS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let mut folders = self.folders();
-        for KeptAside { place, entries } in seen.iter().cloned() {
+        for QuarantinedFiles { place, entries } in seen.iter().cloned() {
             match folders.iter_mut().find(|folder| folder.place == place) {
                 Some(folder) => folder.acknowledged = entries,
                 None => folders.push(FolderRecord { place, entries, acknowledged: entries }),
@@ -190,9 +211,9 @@ impl QuarantineRecords {
     }
 }
 
-fn unacknowledged(folders: Vec<FolderRecord>) -> Vec<KeptAside> {
+fn unacknowledged(folders: Vec<FolderRecord>) -> Vec<QuarantinedFiles> {
     let open = folders.into_iter().filter(|folder| folder.entries > folder.acknowledged);
-    open.map(|FolderRecord { place, entries, .. }| KeptAside { place, entries }).collect()
+    open.map(|FolderRecord { place, entries, .. }| QuarantinedFiles { place, entries }).collect()
 }
 
 #[cfg(test)]
@@ -204,7 +225,7 @@ mod tests {
         let state = tempfile::tempdir().expect("a temporary directory");
         let records = QuarantineRecords::at(state.path());
         let folder =
-            |entries| vec![KeptAside { place: "/data/.havre/diverged/g1".into(), entries }];
+            |entries| vec![QuarantinedFiles { place: "/data/.havre/diverged/g1".into(), entries }];
         assert_eq!(records.note_folders(folder(5)), folder(5));
         assert_eq!(records.unacknowledged(), folder(5));
         assert_eq!(records.acknowledge(&folder(5)).expect("it is saved"), []);

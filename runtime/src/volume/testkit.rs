@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 #[track_caller]
 pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "{what}: it did not happen");
+        assert!(begun.elapsed() < WAIT_LIMIT, "{what}: it did not happen");
         std::thread::sleep(Duration::from_millis(1));
     }
 }

@@ -16,9 +16,9 @@ mod source;
 mod target;
 
 pub use self::{
-    desk::{VerifyOrder, give_order, report_of},
+    desk::{VerifyCommand, give_command, report_of},
     node::{VerificationSetup, known_results},
     report::{ReportedDifference, VerificationActivity, VerificationReport},
     source::{SourceVerification, VerificationStep},
-    target::{ExactQuestion, OrderedRepair, TargetVerification},
+    target::{ExactQuestion, RequestedRepair, TargetVerification},
 };

@@ -6,6 +6,7 @@ use std::{
     time::Instant,
 };
 
+use anyhow::Context as _;
 use clap::Subcommand;
 
 use super::{VIOLATED, usage};
@@ -51,10 +52,10 @@ pub enum DirectoriesCommand {
 ///
 /// # Errors
 /// The file cannot be read, or is no script.
-pub fn run_script(path: &Path) -> Result<Option<FileFinding>, String> {
-    let text = fs::read_to_string(path).map_err(|error| error.to_string());
+pub fn run_script(path: &Path) -> anyhow::Result<Option<FileFinding>> {
+    let name = || path.display().to_string();
     let script: FileScript =
-        text.and_then(|text| text.parse()).map_err(|why| format!("{}: {why}", path.display()))?;
+        fs::read_to_string(path).with_context(name)?.parse().with_context(name)?;
     Ok((1..=SCRIPT_SEEDS).find_map(|seed| {
         let options = FileRunOptions { seed, ..FileRunOptions::default() };
         let fault = run(&script, options).err()?;
@@ -79,7 +80,7 @@ impl DirectoriesCommand {
                         println!("FAILED  {}", path.display());
                         report(finding);
                     }
-                    Err(message) => return usage(&message),
+                    Err(error) => return usage(&format!("{error:#}")),
                 }
             }
             return code;
@@ -90,7 +91,7 @@ impl DirectoriesCommand {
                 return usage("--part must be less than --parts");
             }
             Self::Enumerate { depth, parts, part } => {
-                search.enumerate(depth, (part.into(), parts.into()));
+                search.enumerate(depth, part.into(), parts.into());
             }
             Self::Fuzz { seeds, first_seed } => {
                 let mut seeds = first_seed..first_seed.saturating_add(seeds);

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Instant};
 use super::{INCONCLUSIVE, VIOLATED, performer, usage};
 use crate::{
     failure::FailedRun,
-    fuzz::{self, ScenarioVerdict},
+    fuzz::{self, ScenarioResult},
     results::{CaseSubject, RunResults, TestOutcome, shell_word},
     run::{Engine, RunOptions},
     scenario::{self, Scenario},
@@ -25,13 +25,13 @@ pub struct ScenarioBatch {
 ///
 /// # Errors
 /// A folder cannot be read, or there are none.
-pub fn scenario_files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
+pub fn scenario_files(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
         scenario::files_below(path, &mut files)
-            .map_err(|error| format!("{}: {error}", path.display()))?;
+            .map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
     }
-    if files.is_empty() { Err("no scenario files".to_owned()) } else { Ok(files) }
+    if files.is_empty() { Err(anyhow::anyhow!("no scenario files")) } else { Ok(files) }
 }
 
 impl ScenarioBatch {
@@ -39,7 +39,7 @@ impl ScenarioBatch {
     pub fn run(self, paths: &[PathBuf], results: &mut RunResults<'_>) -> u8 {
         let files = match scenario_files(paths) {
             Ok(files) => files,
-            Err(message) => return usage(&message),
+            Err(error) => return usage(&format!("{error:#}")),
         };
         let (name, base) = (self.engine.name(), self.base);
         let repeat =
@@ -65,17 +65,17 @@ impl ScenarioBatch {
         let (verdict, count) = self.judge(scenario);
         let (subject, took) = (CaseSubject::File(file), began.elapsed());
         match verdict {
-            ScenarioVerdict::Passed => {
+            ScenarioResult::Passed => {
                 println!("pass          {file} ({count} runs, {} ms)", took.as_millis());
                 results.add(subject, took, TestOutcome::Passed);
                 0
             }
-            ScenarioVerdict::Inconclusive(why) => {
+            ScenarioResult::Inconclusive(why) => {
                 println!("inconclusive  {file}: {why}");
                 results.add(subject, took, TestOutcome::Skipped(why));
                 INCONCLUSIVE
             }
-            ScenarioVerdict::Violated { seed, violation } => {
+            ScenarioResult::Violated { seed, violation } => {
                 let (engine, word) = (self.engine.name(), shell_word(file));
                 let repeat =
                     format!("havre-sim replay --engine {engine} --scenario {word} --seed {seed}");
@@ -102,11 +102,11 @@ impl ScenarioBatch {
     }
 
     /// The verdict, and the number of runs that it took.
-    fn judge(self, scenario: &Scenario) -> (ScenarioVerdict, u32) {
+    fn judge(self, scenario: &Scenario) -> (ScenarioResult, u32) {
         let Self { engine, runs, base } = self;
         let count = runs.unwrap_or_else(|| engine.runs_first(scenario.runs));
         match fuzz::run_scenario(engine, scenario, base, count) {
-            ScenarioVerdict::Inconclusive(_) if count < runs.unwrap_or(scenario.runs) => {
+            ScenarioResult::Inconclusive(_) if count < runs.unwrap_or(scenario.runs) => {
                 (fuzz::run_scenario(engine, scenario, base, scenario.runs), scenario.runs)
             }
             verdict => (verdict, count),

@@ -60,7 +60,7 @@ impl DirectEngine<'_> {
             return;
         }
         machine.run += 1;
-        machine.strayed = machine.is_stranger;
+        machine.strayed = machine.is_outsider;
         machine.disk.settle_records();
         machine.inbox.clear();
         let local = machine.clock.local(now);
@@ -85,7 +85,7 @@ impl DirectEngine<'_> {
             }));
             return;
         }
-        let (config, volume) = daemon_config(self.plan, host, machine.is_stranger);
+        let (config, volume) = daemon_config(self.plan, host, machine.is_outsider);
         let mut volume = SimVolume::new(volume, Rng::new(secret ^ 1));
         if machine.os.distrusts_cache {
             volume.distrust_cache();
@@ -228,11 +228,11 @@ impl DirectEngine<'_> {
 pub(super) fn daemon_config(
     plan: &RunPlan,
     host: HostId,
-    is_stranger: bool,
+    is_outsider: bool,
 ) -> (NodeConfig, VolumeConfig) {
     let setup = &plan.setup;
     let mut config = match &setup.farm {
-        Some(farm) if is_stranger => {
+        Some(farm) if is_outsider => {
             // Different powers give different shares: a node that applied them would take clients
             // of others.
             let powers = (1..=u32::from(farm.nodes)).collect();
@@ -242,7 +242,7 @@ pub(super) fn daemon_config(
         None => node_config(setup, host),
     };
     for module in config.modules.values_mut() {
-        module.signature += u64::from(is_stranger);
+        module.signature += u64::from(is_outsider);
     }
     // A farm replicates nothing, but its node has a data path all the same.
     let rfs = module_config(setup).rfs.expect("the module of a mirror replicates");
@@ -274,7 +274,7 @@ pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
     }
     // A real daemon sees mounts and the guard's deadline, and not whether the application runs.
     if (machine.os.app != ApplicationState::Stopped || machine.os.address)
-        && let Some(until) = machine.os.guard
+        && let Some(until) = machine.os.watchdog
     {
         saved.running.insert(MODULE, until);
     }
@@ -362,10 +362,10 @@ pub(super) fn module_config(setup: &ClusterSetup) -> ModuleConfig {
         PreferredHost::Node(host) => DefaultPrimary::Node(NodeId(u16::from(host.0))),
         PreferredHost::Last => DefaultPrimary::Last,
     };
-    service.maxloop = setup.guard.maxloop;
-    service.loop_interval = setup.guard.interval;
-    service.automatic_reboot = setup.guard.reboot;
-    service.maxloop_retry = setup.guard.retry;
-    service.on_start_failure = setup.guard.on_start_failure;
+    service.maxloop = setup.watchdog.maxloop;
+    service.loop_interval = setup.watchdog.interval;
+    service.automatic_reboot = setup.watchdog.reboot;
+    service.maxloop_retry = setup.watchdog.retry;
+    service.on_start_failure = setup.watchdog.on_start_failure;
     config
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use havre_core::{
     checks::{checker::CheckerSettings, settings::ChecksSettings},
     config::module::CheckerClass,
-    effect::{Command, ModuleOrder, NodeInput, Outcome, ScriptName},
+    effect::{Command, ModuleCommand, NodeInput, Outcome, ScriptName},
     ids::{CheckerId, OpId, RequestId},
     probe::{Finding, Probe},
 };
@@ -195,9 +195,9 @@ impl DirectEngine<'_> {
     }
 
     /// Gives an order in the name of an external failure detector.
-    pub(super) fn order_by(&mut self, host: HostId, order: ModuleOrder) {
+    pub(super) fn command_by(&mut self, host: HostId, module_command: ModuleCommand) {
         let detector = "detector".to_owned();
-        let command = Command::ModuleBy { module: MODULE, order, detector };
+        let command = Command::ModuleBy { module: MODULE, command: module_command, detector };
         self.ask_node(host, command);
     }
 

@@ -15,7 +15,7 @@ use crate::{
 /// Most transactions that the client has open at once.
 const OPEN_MAX: usize = 4;
 /// After this long the client tries another transaction beside the one that hangs.
-const PATIENCE_US: u64 = 400_000;
+const WAIT_LIMIT_US: u64 = 400_000;
 /// After this long it gives a transaction up.
 const GIVE_UP_US: u64 = 20_000_000;
 
@@ -78,7 +78,7 @@ impl DirectEngine<'_> {
         if !self.client.on || load.every.is_zero() {
             return;
         }
-        let waits = |open: &Transaction| now.since(open.began).as_micros() < PATIENCE_US.into();
+        let waits = |open: &Transaction| now.since(open.began).as_micros() < WAIT_LIMIT_US.into();
         // A connection to an application that has ended is reset, whatever its disk still owes.
         let connected =
             |open: &&Transaction| machines[open.host.index()].os.app != ApplicationState::Stopped;

@@ -21,7 +21,7 @@ impl DirectEngine<'_> {
             return false;
         }
         let machine = &mut self.machines[host.index()];
-        let (config, _) = boot::daemon_config(self.plan, host, machine.is_stranger);
+        let (config, _) = boot::daemon_config(self.plan, host, machine.is_outsider);
         let mut saved = boot::saved_state(machine);
         saved.running.clear();
         let (run, secret) = (machine.run, machine.draw(0, u64::from(u32::MAX)));

@@ -10,6 +10,7 @@ use crate::{
     disk::DiskFaults,
     fact::Fact,
     net::{HostId, NETS_MAX},
+    oracle::ViolationSubject,
     plan::{DiskStep, PlanAction, RunPlan, Selector, Trigger, When},
     time::{SimTime, micros},
 };
@@ -188,7 +189,7 @@ impl DirectEngine<'_> {
             | PlanAction::Pause { .. }
             | PlanAction::Resume(_) => self.act_on_power(index, action),
             PlanAction::Configuration { who, other } => self.each(*who, |direct, host| {
-                direct.machines[host.index()].is_stranger = *other;
+                direct.machines[host.index()].is_outsider = *other;
             }),
             PlanAction::Slow { who, lag, span } => {
                 self.each(*who, |direct, host| {
@@ -211,8 +212,8 @@ impl DirectEngine<'_> {
                 }
                 StepHits::scripts(self, hosts)
             }
-            PlanAction::Order { who, order } => {
-                self.each(*who, |direct, host| direct.works(host, MachineInput::Order(*order)))
+            PlanAction::Command { who, command } => {
+                self.each(*who, |direct, host| direct.works(host, MachineInput::Command(*command)))
             }
             PlanAction::Reinstall(who) => {
                 self.each(*who, |direct, host| direct.works(host, MachineInput::Reinstall))
@@ -220,9 +221,8 @@ impl DirectEngine<'_> {
             PlanAction::Clone { who, has_taken_name, span } => {
                 self.each_hit(*who, |direct, at| direct.clone_machine(at, *has_taken_name, *span))
             }
-            PlanAction::OrderBy { who, order } => {
-                self.each(*who, |direct, host| direct.works(host, MachineInput::OrderBy(*order)))
-            }
+            PlanAction::CommandBy { who, command } => self
+                .each(*who, |direct, host| direct.works(host, MachineInput::CommandBy(*command))),
             PlanAction::Check { who, what, to } => {
                 self.each_hit(*who, |direct, host| direct.subject_changes(host, what, *to))
             }
@@ -440,7 +440,7 @@ impl DirectEngine<'_> {
         for host in self.plan.setup.daemons() {
             self.resume(host, None);
             let machine = &mut self.machines[host.index()];
-            if std::mem::take(&mut machine.is_stranger) || machine.strayed {
+            if std::mem::take(&mut machine.is_outsider) || machine.strayed {
                 self.power_fails(host);
             }
             let machine = &mut self.machines[host.index()];
@@ -503,14 +503,19 @@ impl DirectEngine<'_> {
                     return self
                         .at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
                 }
-                let text = format!("`{wrong}` is not true after {within:?}: {}", self.picture());
-                self.violated(*property, text);
+                let text =
+                    format!("`{wrong}` is not true after {within:?}: {}", self.cluster_status());
+                self.violated_by(Some(ViolationSubject::Step(index)), *property, text);
                 self.prepare_step(index + 1);
             }
             PlanAction::Hold { conditions, span } => {
                 if let Some(wrong) = conditions.iter().find(|c| !self.holds(**c)) {
-                    let text = format!("`{wrong}` did not last: {}", self.picture());
-                    self.violated(crate::expect::Property::Expected, text);
+                    let text = format!("`{wrong}` did not last: {}", self.cluster_status());
+                    self.violated_by(
+                        Some(ViolationSubject::Step(index)),
+                        crate::expect::Property::Expected,
+                        text,
+                    );
                     return self.prepare_step(index + 1);
                 }
                 if waited >= *span {
@@ -523,7 +528,7 @@ impl DirectEngine<'_> {
     }
 
     /// The states of the nodes, for messages.
-    pub(super) fn picture(&self) -> String {
+    pub(super) fn cluster_status(&self) -> String {
         use crate::oracle::ObservedCluster;
         let nodes = self.plan.setup.nodes();
         nodes

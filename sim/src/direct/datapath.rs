@@ -1,7 +1,7 @@
 //! Drives the data paths of the nodes: their disks, their streams, the calls of the application.
 
 use havre_core::{
-    effect::{NodeInput, Outcome, VolumeNews, VolumeRequest},
+    effect::{NodeInput, Outcome, VolumeEvent, VolumeRequest},
     ids::{NodeId, OpId},
     machine::Out,
 };
@@ -26,12 +26,12 @@ use crate::{
 const CONNECT_RETRY_US: u64 = 1_000_000;
 
 /// Longest time that the news of a failure takes to the control loop.
-const FAILURE_NEWS_US: u64 = 30_000;
+const FAILURE_EVENT_US: u64 = 30_000;
 
 impl DirectEngine<'_> {
     /// An order of the node to its data path.
-    pub(super) fn volume_order(&mut self, host: HostId, op: OpId, request: VolumeRequest) {
-        self.fact(Fact::VolumeOrdered(host, request.clone()));
+    pub(super) fn volume_command(&mut self, host: HostId, op: OpId, request: VolumeRequest) {
+        self.fact(Fact::VolumeCommanded(host, request.clone()));
         let found = self.machines[host.index()].os.found.clone();
         if let Some(outcome) = found.filter(|_| request == VolumeRequest::Prepare) {
             return self.later(host, 1_000, MachineInput::VolumeCompleted { op, outcome });
@@ -148,11 +148,11 @@ impl DirectEngine<'_> {
                 self.later(host, 1, MachineInput::VolumeCompleted { op, outcome });
             }
             // The end of the stream, and the peer's heartbeat about it, may come first.
-            VolumeAction::News(news @ VolumeNews::Failed { .. }) => {
-                let delay = self.machines[host.index()].draw(1, FAILURE_NEWS_US);
-                self.later(host, delay, MachineInput::VolumeNews(news));
+            VolumeAction::Event(event @ VolumeEvent::Failed { .. }) => {
+                let delay = self.machines[host.index()].draw(1, FAILURE_EVENT_US);
+                self.later(host, delay, MachineInput::VolumeEvent(event));
             }
-            VolumeAction::News(news) => self.later(host, 1, MachineInput::VolumeNews(news)),
+            VolumeAction::Event(event) => self.later(host, 1, MachineInput::VolumeEvent(event)),
         }
     }
 
@@ -166,9 +166,9 @@ impl DirectEngine<'_> {
     }
 
     /// The data path told its node something.
-    pub(super) fn volume_news(&mut self, host: HostId, news: VolumeNews) {
-        self.fact(Fact::VolumeTold(host, news.clone()));
-        self.node_input(host, NodeInput::Volume { module: MODULE, news });
+    pub(super) fn volume_event(&mut self, host: HostId, event: VolumeEvent) {
+        self.fact(Fact::VolumeTold(host, event.clone()));
+        self.node_input(host, NodeInput::Volume { module: MODULE, event });
     }
 
     fn stream_wanted(&mut self, host: HostId, peer: NodeId) {

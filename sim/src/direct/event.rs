@@ -1,7 +1,7 @@
 //! What the engine's queue holds.
 
 use havre_core::{
-    effect::{AddressRequest, ModuleOrder, Outcome, ScriptCall, VolumeNews},
+    effect::{AddressRequest, ModuleCommand, Outcome, ScriptCall, VolumeEvent},
     filter::FilterRequest,
     ids::{CheckerId, NodeId, OpId},
     time::Instant,
@@ -44,7 +44,7 @@ pub(super) enum MachineInput {
     /// The system reports a change that a checker watches.
     Watched { checker: CheckerId },
     /// A detector outside gives an order.
-    OrderBy(ModuleOrder),
+    CommandBy(ModuleCommand),
     /// A chunk of a stream came in.
     Chunk { stream: StreamId, frame: Box<VolumeFrame> },
     /// The peer's data path connected.
@@ -58,11 +58,11 @@ pub(super) enum MachineInput {
     /// The data path has carried out an order.
     VolumeCompleted { op: OpId, outcome: Outcome },
     /// The data path has news.
-    VolumeNews(VolumeNews),
+    VolumeEvent(VolumeEvent),
     /// A stream is gone.
     Closed { stream: StreamId },
     /// An administrator gives an order.
-    Order(ModuleOrder),
+    Command(ModuleCommand),
     /// The module leaves the node and joins it again.
     Reinstall,
     /// Something for a daemon that runs in the turmoil engine.
@@ -135,7 +135,7 @@ pub(super) enum SimulatedEvent {
         boot: u32,
     },
     /// The deadline that a guard process was given has come.
-    Guard {
+    Watchdog {
         host: HostId,
         until: Instant,
     },

@@ -13,7 +13,7 @@ use havre_core::{
     },
     effect::{NodeInput, ScriptName},
     filter::{
-        FilterNews, FilterTable,
+        FilterEvent, FilterTable,
         explain::{Explanation, PacketQuestion, explain},
         hash::PacketSource,
     },
@@ -258,8 +258,8 @@ impl DirectEngine<'_> {
                 group.insert(bucket);
             }
         }
-        let news = FilterNews::Connections { table: table.number, established, foreign };
-        self.node_input(host, NodeInput::Filter { module: MODULE, news });
+        let event = FilterEvent::Connections { table: table.number, established, foreign };
+        self.node_input(host, NodeInput::Filter { module: MODULE, event });
     }
 
     /// Whether a connection of a client is on a node.

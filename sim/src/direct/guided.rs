@@ -63,8 +63,8 @@ impl GuidedCluster {
     }
 
     /// The states of all nodes, for messages.
-    pub fn picture(&self) -> String {
-        self.0.picture()
+    pub fn cluster_status(&self) -> String {
+        self.0.cluster_status()
     }
 
     /// Tells a node something that no step can bring about.
@@ -102,9 +102,9 @@ impl GuidedCluster {
     }
 
     /// When the guard of a node stops what runs there.
-    pub fn guarded_until(&self, host: HostId) -> Option<SimTime> {
+    pub fn watchdog_deadline(&self, host: HostId) -> Option<SimTime> {
         let machine = &self.0.machines[host.index()];
-        machine.os.guard.map(|until| machine.clock.when(until))
+        machine.os.watchdog.map(|until| machine.clock.when(until))
     }
 
     /// Lets a machine stand still with its clock, as a virtual one that its host pauses.

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, rc::Rc};
 
 use havre_core::{
-    effect::{Answer, Command, ModuleOrder, NodeInput, Outcome, Record},
+    effect::{Answer, Command, ModuleCommand, NodeInput, Outcome, Record},
     ids::{Incarnation, LinkId, OpId},
     status::{NodeStatus, Phase, State},
 };
@@ -162,8 +162,8 @@ impl DirectEngine<'_> {
 
     /// Starts a daemon in the turmoil engine.
     pub(super) fn hosted_starts(&mut self, host: HostId, secret: u64) {
-        let is_stranger = self.machines[host.index()].is_stranger;
-        let config = || boot::daemon_config(self.plan, host, is_stranger);
+        let is_outsider = self.machines[host.index()].is_outsider;
+        let config = || boot::daemon_config(self.plan, host, is_outsider);
         let node = (host != HostId::W).then(config);
         let machine = &mut self.machines[host.index()];
         let witness = machine
@@ -229,7 +229,7 @@ impl DirectEngine<'_> {
         let Some(daemon) = self.hosted(host) else { return false };
         match input {
             NodeInput::Completed { op, outcome } => daemon.port.completed(*op, outcome.clone()),
-            NodeInput::Filter { news, .. } => daemon.port.filter_news(news.clone()),
+            NodeInput::Filter { event, .. } => daemon.port.filter_event(event.clone()),
             _ => {}
         }
         true
@@ -279,14 +279,14 @@ impl DirectEngine<'_> {
     }
 
     /// Passes an administrator's order to a hosted node. Returns false if the host has none.
-    pub(super) fn hosted_order(&mut self, host: HostId, order: ModuleOrder) -> bool {
+    pub(super) fn hosted_command(&mut self, host: HostId, command: ModuleCommand) -> bool {
         if self.hosted(host).is_none() {
             return false;
         }
         self.control.refused[host.index()] = false;
-        self.fact(Fact::Ordered(host, order));
+        self.fact(Fact::Commanded(host, command));
         if let Some(daemon) = self.hosted(host) {
-            daemon.port.command(Command::Module { module: MODULE, order });
+            daemon.port.command(Command::Module { module: MODULE, command });
         }
         true
     }
@@ -321,7 +321,7 @@ impl DirectEngine<'_> {
                 if let SavedRecord::Node(Record::Checks { .. }) = record {
                     self.fact(Fact::ChecksNotRecorded(host));
                 }
-                Outcome::Failed(error)
+                Outcome::Failed(error.to_string())
             }
         };
         self.completed(host, op, outcome);
@@ -341,15 +341,15 @@ impl DirectEngine<'_> {
             DaemonRequest::Watch(checker) => self.watch(host, checker),
             DaemonRequest::Unwatch(checker) => self.unwatch(host, checker),
             DaemonRequest::Reboot => self.reboot(host),
-            DaemonRequest::Guard(until) => self.guard(host, until),
-            DaemonRequest::News(event) => self.fact(Fact::News(host, event)),
-            DaemonRequest::Ordered(request) => self.fact(Fact::VolumeOrdered(host, request)),
+            DaemonRequest::Watchdog(until) => self.watchdog(host, until),
+            DaemonRequest::Event(event) => self.fact(Fact::Event(host, event)),
+            DaemonRequest::Commanded(request) => self.fact(Fact::VolumeCommanded(host, request)),
             DaemonRequest::Serves => self.app_goes_on(host),
-            DaemonRequest::Told(news) => self.fact(Fact::VolumeTold(host, news)),
+            DaemonRequest::Told(volume_event) => self.fact(Fact::VolumeTold(host, volume_event)),
             DaemonRequest::Called { id, answer } => self.answered(host, id, answer),
             DaemonRequest::Answered(Answer::Refused(why)) => {
                 self.control.refused[host.index()] = true;
-                self.fact(Fact::Refused(host, why));
+                self.fact(Fact::Refused(host, why.to_string()));
             }
             DaemonRequest::Answered(_) => {}
             DaemonRequest::Disk { id, op } => {

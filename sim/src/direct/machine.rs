@@ -36,7 +36,7 @@ pub(super) struct SimulatedMachine {
     pub(super) run: u32,
     /// From its next start on, the daemon gets another configuration than those of the other
     /// machines.
-    pub(super) is_stranger: bool,
+    pub(super) is_outsider: bool,
     /// The daemon may run such a configuration now.
     pub(super) strayed: bool,
     /// Extra time that each input takes.
@@ -107,7 +107,7 @@ impl SimulatedMachine {
             starts_on_resume: false,
             pauses: 0,
             run: 0,
-            is_stranger: false,
+            is_outsider: false,
             strayed: false,
             lag_us: 0,
             inbox: VecDeque::new(),

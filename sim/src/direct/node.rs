@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use havre_core::{
-    effect::{Answer, Command, Effect, ModuleOrder, NodeInput, Outcome, Record, Route, ScriptEnd},
+    effect::{
+        Answer, Command, Effect, ModuleCommand, NodeInput, Outcome, Record, Route, ScriptEnd,
+    },
     ids::{LinkId, ModuleId, NodeId, OpId, RequestId},
     machine::Machine as _,
     module::ModuleSetup,
@@ -49,7 +51,7 @@ const fn module_of(effect: &Effect) -> Option<ModuleId> {
         | Effect::RunScript { module, .. }
         | Effect::KillScripts { module, .. }
         | Effect::Address { module, .. }
-        | Effect::Guard { module, .. } => Some(*module),
+        | Effect::Watchdog { module, .. } => Some(*module),
         Effect::Notify(event) => event.module,
         _ => None,
     }
@@ -69,7 +71,7 @@ impl DirectEngine<'_> {
         let Some(daemon) = machine.node_mut() else { return };
         let mut out = std::mem::take(&mut daemon.out);
         daemon.node.handle(local, input, &mut out);
-        self.node_orders(host, out);
+        self.node_commands(host, out);
     }
 
     /// The deadline of the node, or of the witness, may have come.
@@ -89,10 +91,10 @@ impl DirectEngine<'_> {
         if daemon.node.deadline().is_some_and(|at| local >= at) {
             daemon.node.handle_timeout(local, &mut out);
         }
-        self.node_orders(host, out);
+        self.node_commands(host, out);
     }
 
-    fn node_orders(&mut self, host: HostId, mut out: havre_core::machine::Out<Effect>) {
+    fn node_commands(&mut self, host: HostId, mut out: havre_core::machine::Out<Effect>) {
         let run = self.machines[host.index()].run;
         for effect in out.drain() {
             self.carry_out(host, effect);
@@ -124,7 +126,7 @@ impl DirectEngine<'_> {
                 self.send(host, to, route, message, after)
             }
             Effect::Persist { op, record } => self.persist(host, op, record),
-            Effect::Volume { op, module: _, request } => self.volume_order(host, op, request),
+            Effect::Volume { op, module: _, request } => self.volume_command(host, op, request),
             Effect::RunScript { op, module: _, call } => self.run_script(host, op, call),
             Effect::KillScripts { op, module: _ } => self.kill_scripts(host, op),
             Effect::Address { op, module: _, request } => self.address(host, op, request),
@@ -133,7 +135,7 @@ impl DirectEngine<'_> {
             Effect::Answer { request: _, answer } => {
                 if let Answer::Refused(why) = answer {
                     self.control.refused[host.index()] = true;
-                    self.fact(Fact::Refused(host, why));
+                    self.fact(Fact::Refused(host, why.to_string()));
                 }
             }
             Effect::Probe { op, module: _, checker, what: _, limit } => {
@@ -142,10 +144,10 @@ impl DirectEngine<'_> {
             Effect::Watch { module: _, checker, what: _ } => self.watch(host, checker),
             Effect::Unwatch { module: _, checker } => self.unwatch(host, checker),
             Effect::Reboot { module: _ } => self.reboot(host),
-            Effect::Guard { module: _, until } => self.guard(host, until),
+            Effect::Watchdog { module: _, until } => self.watchdog(host, until),
             Effect::Notify(event) => {
                 self.note_switchover(&event);
-                self.fact(Fact::News(host, event));
+                self.fact(Fact::Event(host, event));
             }
         }
     }
@@ -292,7 +294,7 @@ impl DirectEngine<'_> {
                 if let Record::Checks { .. } = record {
                     self.fact(Fact::ChecksNotRecorded(host));
                 }
-                self.completed(host, op, Outcome::Failed(error));
+                self.completed(host, op, Outcome::Failed(error.to_string()));
             }
         }
     }
@@ -320,16 +322,16 @@ impl DirectEngine<'_> {
     }
 
     /// An administrator gives an order.
-    pub(super) fn order(&mut self, host: HostId, order: ModuleOrder) {
-        if self.hosted_order(host, order) {
+    pub(super) fn command(&mut self, host: HostId, module_command: ModuleCommand) {
+        if self.hosted_command(host, module_command) {
             return;
         }
         let Some(daemon) = self.machines[host.index()].node_mut() else { return };
         daemon.requests += 1;
         let request = RequestId(daemon.requests);
         self.control.refused[host.index()] = false;
-        self.fact(Fact::Ordered(host, order));
-        let command = Command::Module { module: MODULE, order };
+        self.fact(Fact::Commanded(host, module_command));
+        let command = Command::Module { module: MODULE, command: module_command };
         self.node_input(host, NodeInput::Asked { request, command });
     }
 
@@ -337,8 +339,8 @@ impl DirectEngine<'_> {
     /// this machine is to have now. The node refuses both commands unless the module is stopped.
     pub(super) fn reinstall(&mut self, host: HostId) {
         let machine = &mut self.machines[host.index()];
-        machine.strayed |= machine.is_stranger;
-        let (config, _) = daemon_config(self.plan, host, machine.is_stranger);
+        machine.strayed |= machine.is_outsider;
+        let (config, _) = daemon_config(self.plan, host, machine.is_outsider);
         let saved = Box::new(saved_state(machine).of(MODULE));
         self.ask_node(host, Command::Remove { module: MODULE });
         for (module, ModuleSetup { name, signature, config }) in config.modules {

@@ -23,7 +23,7 @@ use crate::{
 /// renews, and up to a second until the kernel checks it.
 const ADDRESS_LIFETIME_US: (u64, u64) = (2_000_000, 3_000_000);
 /// Pause between two checks whether a paused machine goes on.
-const GUARD_LOOK_US: u64 = 1_000;
+const WATCHDOG_LOOK_US: u64 = 1_000;
 /// Pause between two checks whether another host still answers for an address.
 const ADDRESS_RETRY_US: u64 = 200_000;
 /// Checks after which setting an address fails, because another host holds it.
@@ -51,7 +51,7 @@ pub(super) struct SimulatedSystem {
     /// How often the address was set: tells an old address from a new one.
     pub(super) address_sets: u32,
     /// When the independent guard removes address and application.
-    pub(super) guard: Option<Instant>,
+    pub(super) watchdog: Option<Instant>,
     /// A flush failed since the machine started; kept where a power cut forgets it (`/run`).
     pub(super) distrusts_cache: bool,
     /// How packets to the virtual addresses are judged; nothing is accepted without it.
@@ -224,33 +224,34 @@ impl DirectEngine<'_> {
     }
 
     /// Sets the guard, which watches the clock whatever the daemon does.
-    pub(super) fn guard(&mut self, host: HostId, until: Option<Instant>) {
+    pub(super) fn watchdog(&mut self, host: HostId, until: Option<Instant>) {
         let machine = &mut self.machines[host.index()];
-        machine.os.guard = until;
+        machine.os.watchdog = until;
         if let Some(until) = until {
             let at = machine.clock.when(until);
-            self.at(at, SimulatedEvent::Guard { host, until });
+            self.at(at, SimulatedEvent::Watchdog { host, until });
         }
     }
 
     /// The guard's deadline has come: it stops the application and removes the address, even if the
     /// daemon hangs.
-    pub(super) fn guard_acts(&mut self, host: HostId, until: Instant) {
+    pub(super) fn watchdog_acts(&mut self, host: HostId, until: Instant) {
         let now = self.now;
         let machine = &mut self.machines[host.index()];
-        if machine.os.guard != Some(until) || !machine.powered {
+        if machine.os.watchdog != Some(until) || !machine.powered {
             return;
         }
         if machine.paused {
             // Its timer has run out by the time the machine goes on.
-            return self.at(now.plus_micros(GUARD_LOOK_US), SimulatedEvent::Guard { host, until });
+            return self
+                .at(now.plus_micros(WATCHDOG_LOOK_US), SimulatedEvent::Watchdog { host, until });
         }
         if machine.clock.local(now) < until {
             // The rate of the clock has changed meanwhile.
             let at = machine.clock.when(until);
-            return self.at(at, SimulatedEvent::Guard { host, until });
+            return self.at(at, SimulatedEvent::Watchdog { host, until });
         }
-        machine.os.guard = None;
+        machine.os.watchdog = None;
         self.app_stops(host, "by the guard");
         self.machines[host.index()].os.app = ApplicationState::Stopped;
         self.address_removed(host);

@@ -2,13 +2,15 @@
 
 use std::collections::VecDeque;
 
+use havre_core::replication::StoreFailure;
+
 use crate::{
     disk::{DiskDone, DiskTicket, SimDisk, Submitted, records::SaveJob},
     time::SimTime,
 };
 
 /// An order that has ended, and what the disk said.
-pub(super) type EndedSave<T> = (T, Result<(), String>);
+pub(super) type EndedSave<T> = (T, Result<(), StoreFailure>);
 
 /// Records waiting to be saved; `T` names the order.
 #[derive(Debug, Clone)]
@@ -24,8 +26,8 @@ impl<T> Default for RecordQueue<T> {
 }
 
 impl<T> RecordQueue<T> {
-    pub(super) fn push(&mut self, order: T, name: String, bytes: Vec<u8>) {
-        self.queue.push_back((order, SaveJob::new(name, bytes)));
+    pub(super) fn push(&mut self, command: T, name: String, bytes: Vec<u8>) {
+        self.queue.push_back((command, SaveJob::new(name, bytes)));
     }
 
     /// Whether an operation was submitted by this store.
@@ -55,13 +57,13 @@ impl<T> RecordQueue<T> {
     ) -> (Option<Submitted>, Option<EndedSave<T>>) {
         self.ticket = None;
         if let DiskDone::Failed(error) = done {
-            let (order, _) = self.queue.pop_front().expect("its job was under way");
-            return (self.begin(now, disk), Some((order, Err(error.to_string()))));
+            let (command, _) = self.queue.pop_front().expect("its job was under way");
+            return (self.begin(now, disk), Some((command, Err(StoreFailure(error.to_string())))));
         }
         if let Some(submitted) = self.begin(now, disk) {
             return (Some(submitted), None);
         }
-        let (order, _) = self.queue.pop_front().expect("its job was under way");
-        (self.begin(now, disk), Some((order, Ok(()))))
+        let (command, _) = self.queue.pop_front().expect("its job was under way");
+        (self.begin(now, disk), Some((command, Ok(()))))
     }
 }

@@ -66,7 +66,7 @@ impl VerdictTrials {
     pub(super) fn observe(&mut self, now: SimTime, fact: &Fact) {
         match fact {
             Fact::PoweredOff(..) | Fact::Crashed(_) => self.disturbed = now,
-            Fact::News(_, event) => {
+            Fact::Event(_, event) => {
                 let changed = matches!(
                     event.kind,
                     EventKind::StateChanged { .. } | EventKind::RemoteChanged { .. }
@@ -241,7 +241,8 @@ impl DirectEngine<'_> {
         }
         for victim in victims {
             if let Err(harm) = self.copy_without_plan().survives(victim) {
-                let text = format!("called protected ({}), but if {victim} dies", self.picture());
+                let text =
+                    format!("called protected ({}), but if {victim} dies", self.cluster_status());
                 return self.violated(Property::VerdictHolds, format!("{text}, {harm}"));
             }
         }
@@ -270,7 +271,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    fn survives(mut self, victim: HostId) -> Result<(), String> {
+    fn survives(mut self, victim: HostId) -> anyhow::Result<()> {
         let setup = &self.plan.setup;
         // Without a witness, an earlier split brain may have cost blocks.
         let intact: Vec<_> = (0..setup.load.blocks).filter(|b| self.loss(*b).is_none()).collect();
@@ -281,11 +282,14 @@ impl DirectEngine<'_> {
         self.advance(noticed);
         while !self.has_served_since(noticed) {
             if self.now > limit {
-                return Err(format!("nobody serves: {}", self.picture()));
+                anyhow::bail!("nobody serves: {}", self.cluster_status());
             }
             self.advance(self.now + LOOK_PERIOD);
         }
-        intact.into_iter().find_map(|block| self.loss(block)).map_or(Ok(()), Err)
+        intact
+            .into_iter()
+            .find_map(|block| self.loss(block))
+            .map_or(Ok(()), |wrong| Err(wrong.into()))
     }
 
     fn has_served_since(&self, moment: SimTime) -> bool {
@@ -298,7 +302,7 @@ impl DirectEngine<'_> {
     }
 
     /// What the primary of a mirror lacks of a block.
-    fn loss(&self, block: u64) -> Option<String> {
+    fn loss(&self, block: u64) -> Option<crate::ledger::WrongContent> {
         let primary = self.primary().filter(|_| self.plan.setup.farm.is_none())?;
         self.oracle().ledger().judge(block, &self.content(primary, block))
     }

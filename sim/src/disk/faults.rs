@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::DiskOp;
-use crate::{chance::Chance, volume::MARK_LOG};
+use crate::{chance::Chance, volume::INTENT_LOG};
 
 /// Every operation, in parts per million.
 const ALL: u32 = 1_000_000;
@@ -60,7 +60,7 @@ impl DiskArea {
     /// Whether an operation touches this area.
     fn has(self, op: &DiskOp) -> bool {
         let its = match op {
-            DiskOp::Read(block) | DiskOp::Write(block, _) if *block < MARK_LOG => Self::Data,
+            DiskOp::Read(block) | DiskOp::Write(block, _) if *block < INTENT_LOG => Self::Data,
             DiskOp::Flush => Self::Data,
             DiskOp::Probe(area) => *area,
             _ => Self::State,

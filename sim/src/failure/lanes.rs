@@ -95,7 +95,7 @@ impl Machine {
             Fact::AddressExpires(_) => self.begin(at, Lane::Address, BarTone::Changes, "expires"),
             Fact::AddressRemoved(_) => self.end(at, Lane::Address),
             // The laboratory may read a line of the log after the death of who wrote it.
-            Fact::News(_, event) if self.down.is_none() => self.reports(at, &event.kind),
+            Fact::Event(_, event) if self.down.is_none() => self.reports(at, &event.kind),
             _ => {}
         }
         let (tone, label) = self.condition();

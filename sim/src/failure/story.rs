@@ -13,6 +13,7 @@ use super::{FailedRun, acts, seconds};
 use crate::{
     fact::Fact,
     net::{HostId, NODES_MAX},
+    oracle::ViolationSubject,
     plan::PlanStep,
     scenario::{action_text, first_steps},
     time::SimTime,
@@ -61,7 +62,7 @@ pub(super) fn before<'a>(run: &'a FailedRun<'_>) -> Vec<&'a (SimTime, Fact)> {
 /// Whether a fact is a decision, a fault or a change of service, and not said by another one.
 pub(super) fn matters(fact: &Fact) -> bool {
     match fact {
-        Fact::News(_, event) => match &event.kind {
+        Fact::Event(_, event) => match &event.kind {
             EventKind::AddressChanged { .. } => false,
             EventKind::RemoteChanged { to } => {
                 to.is_none_or(|(_, phase)| phase != Phase::Transient)
@@ -71,8 +72,8 @@ pub(super) fn matters(fact: &Fact) -> bool {
         Fact::ScriptBegan(..)
         | Fact::ScriptEnded(..)
         | Fact::Announced(_)
-        | Fact::Ordered(..)
-        | Fact::VolumeOrdered(..)
+        | Fact::Commanded(..)
+        | Fact::VolumeCommanded(..)
         | Fact::VolumeTold(..)
         | Fact::Recorded(..)
         | Fact::ChecksRecorded(_)
@@ -86,15 +87,15 @@ pub(super) fn matters(fact: &Fact) -> bool {
 
 /// Whether the violation speaks of this write or this client.
 pub(super) fn is_named(run: &FailedRun<'_>, fact: &Fact) -> bool {
-    let text = &run.violation.text;
-    let write = |tag: &u64| text.contains(&format!("write {tag} was acknowledged"));
+    let subject = run.violation.subject;
+    let write = |tag: &u64| subject == Some(ViolationSubject::Write(*tag));
     match fact {
         Fact::Submitted(_, _, tag) => write(tag),
         Fact::Acked(_, writes) => writes.iter().any(|(_, tag)| write(tag)),
         Fact::Taken(client, _)
         | Fact::TurnedAway(client, _)
         | Fact::Reset(client, ..)
-        | Fact::Lost(client, _) => text.contains(&format!("client {client:08x}")),
+        | Fact::Lost(client, _) => subject == Some(ViolationSubject::Client(*client)),
         _ => false,
     }
 }
@@ -102,7 +103,7 @@ pub(super) fn is_named(run: &FailedRun<'_>, fact: &Fact) -> bool {
 /// Whether a fact tells of trouble.
 pub(super) fn warns(fact: &Fact) -> bool {
     match fact {
-        Fact::News(_, event) => event.kind.level() >= EventLevel::Warning,
+        Fact::Event(_, event) => event.kind.level() >= EventLevel::Warning,
         Fact::PoweredOff(..) | Fact::Crashed(_) | Fact::Paused(_) | Fact::Refused(..) => true,
         _ => false,
     }
@@ -110,7 +111,7 @@ pub(super) fn warns(fact: &Fact) -> bool {
 
 pub(super) fn words(run: &FailedRun<'_>, fact: &Fact) -> String {
     let whole = match fact {
-        Fact::News(_, event) => text::text(event, &NAMES),
+        Fact::Event(_, event) => text::text(event, &NAMES),
         Fact::Acked(_, writes) => {
             let tags: Vec<String> = writes.iter().map(|(_, tag)| format!("write {tag}")).collect();
             format!("acknowledged: {}", tags.join(", "))

@@ -14,12 +14,7 @@ use crate::{
 /// is off too.
 ///
 /// Their draws are a sequence of their own, so that the rest of the seed's plan stays the same.
-pub(super) fn add(
-    seed: u64,
-    setup: &ClusterSetup,
-    (from, to): (u64, u64),
-    steps: &mut Vec<PlanStep>,
-) {
+pub(super) fn add(seed: u64, setup: &ClusterSetup, from: u64, to: u64, steps: &mut Vec<PlanStep>) {
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 5), number: 0 };
     let timeout = crate::time::micros(setup.timeout);
     let mut at = draw.between(from, to);

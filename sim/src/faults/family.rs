@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use havre_core::{config::module::BarrierAcknowledgement, effect::ModuleOrder};
+use havre_core::{config::module::BarrierAcknowledgement, effect::ModuleCommand};
 
 use super::{DrawSequence, KINDS, fault};
 use crate::{
@@ -179,20 +179,20 @@ impl FaultCombination {
         let action = match round.draw.between(0, 2) {
             0 => PlanAction::PowerCut { who: PRIMARY, in_write: false, back_after },
             1 => PlanAction::Isolate(PRIMARY),
-            _ => PlanAction::Order { who: PRIMARY, order: ModuleOrder::ForceStop },
+            _ => PlanAction::Command { who: PRIMARY, command: ModuleCommand::ForceStop },
         };
         round.push(at, action);
         let over = round.heal(round.began + round.timeout * 8);
         for host in HostId::DATA {
             let who = Selector::Host(host);
-            round.push(over, PlanAction::Order { who, order: ModuleOrder::Start });
+            round.push(over, PlanAction::Command { who, command: ModuleCommand::Start });
         }
         over
     }
 
     fn busy_swap(round: &mut FaultRound<'_>) -> u64 {
         let who = round.draw.pick(&[PRIMARY, SECONDARY]);
-        round.push(round.began, PlanAction::Order { who, order: ModuleOrder::Swap });
+        round.push(round.began, PlanAction::Command { who, command: ModuleCommand::Swap });
         let trigger = round.draw.pick(&[
             Trigger::Promotion,
             Trigger::ResyncStarts,
@@ -207,7 +207,7 @@ impl FaultCombination {
         let action = match round.draw.between(0, 3) {
             0 => PlanAction::PowerCut { who, in_write: false, back_after },
             1 => PlanAction::Crash { who, back_after },
-            2 => PlanAction::Order { who: SECONDARY, order: ModuleOrder::Swap },
+            2 => PlanAction::Command { who: SECONDARY, command: ModuleCommand::Swap },
             _ => PlanAction::Load(true),
         };
         round.steps.push(PlanStep {

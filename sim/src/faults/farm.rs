@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use havre_core::effect::ModuleOrder;
+use havre_core::effect::ModuleCommand;
 
 use super::{DrawSequence, HEALED_WITHIN, SETTLE, last_at, reinstall, swarm_of};
 use crate::{
@@ -22,7 +22,7 @@ const FIRST_FAULT_US: u64 = 15_000_000;
 
 /// One seed in this many gives a node another configuration for a while; the seed after it
 /// reinstalls modules.
-const STRANGERS: u64 = 4;
+const OUTSIDERS: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FarmPlanFault {
@@ -36,7 +36,7 @@ enum FarmPlanFault {
     Slow,
     Drift,
     Script,
-    Order,
+    Command,
     AtEvent,
 }
 
@@ -51,7 +51,7 @@ const KINDS: [FarmPlanFault; 12] = [
     FarmPlanFault::Slow,
     FarmPlanFault::Drift,
     FarmPlanFault::Script,
-    FarmPlanFault::Order,
+    FarmPlanFault::Command,
     FarmPlanFault::AtEvent,
 ];
 
@@ -70,11 +70,11 @@ pub fn plan(seed: u64) -> RunPlan {
             fault(kind, at, &setup, &mut draw, &mut steps);
         }
     }
-    if seed.is_multiple_of(STRANGERS) {
-        strangers(at, &setup, &mut draw, &mut steps);
+    if seed.is_multiple_of(OUTSIDERS) {
+        outsiders(at, &setup, &mut draw, &mut steps);
     }
-    if seed % STRANGERS == 1 {
-        reinstall::add(seed, &setup, (FIRST_FAULT_US, at), &mut steps);
+    if seed % OUTSIDERS == 1 {
+        reinstall::add(seed, &setup, FIRST_FAULT_US, at, &mut steps);
     }
     finish(last_at(&steps).max(at) + gap_us, &setup, &mut steps);
     let expect =
@@ -129,15 +129,15 @@ fn any_node(setup: &ClusterSetup, draw: &mut DrawSequence) -> Selector {
 }
 
 /// Orders that a farm's node may get at any time.
-const ORDERS: [ModuleOrder; 8] = [
-    ModuleOrder::Start,
-    ModuleOrder::Stop,
-    ModuleOrder::ForceStop,
-    ModuleOrder::Restart,
-    ModuleOrder::StopStart,
-    ModuleOrder::Drain { stop: false },
-    ModuleOrder::Drain { stop: true },
-    ModuleOrder::Undrain,
+const COMMANDS: [ModuleCommand; 8] = [
+    ModuleCommand::Start,
+    ModuleCommand::Stop,
+    ModuleCommand::ForceStop,
+    ModuleCommand::Restart,
+    ModuleCommand::StopStart,
+    ModuleCommand::Drain { stop: false },
+    ModuleCommand::Drain { stop: true },
+    ModuleCommand::Undrain,
 ];
 
 fn fault(
@@ -193,7 +193,9 @@ fn fault(
             let kind = draw.pick(&[ScriptKind::Start, ScriptKind::Stop]);
             push(now, PlanAction::Script { who, kind, fault: ScriptFault::Fail, times: 1 });
         }
-        FarmPlanFault::Order => push(now, PlanAction::Order { who, order: draw.pick(&ORDERS) }),
+        FarmPlanFault::Command => {
+            push(now, PlanAction::Command { who, command: draw.pick(&COMMANDS) })
+        }
         FarmPlanFault::AtEvent => {
             let trigger = draw.pick(&[Trigger::AddressSet, Trigger::Promotion, Trigger::Record]);
             let delay = Duration::from_micros(draw.between(0, 30_000));
@@ -203,7 +205,7 @@ fn fault(
                 _ => PlanAction::PowerCut { who, in_write: false, back_after },
             };
             // A step that waits for an event is armed by the step before it, which needs a time.
-            push(now, PlanAction::Order { who, order: ModuleOrder::StopStart });
+            push(now, PlanAction::Command { who, command: ModuleCommand::StopStart });
             push(When::Event { trigger, nth: 1, delay }, action);
         }
     }
@@ -211,7 +213,7 @@ fn fault(
 
 /// Lets a node boot with another configuration, once or a few times, and come back with the right
 /// one.
-fn strangers(until: u64, setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
+fn outsiders(until: u64, setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
     let timeout = micros(setup.leader_timeout()) / 1_000;
     for _ in 0..draw.between(1, 3) {
         let who = any_node(setup, draw);
@@ -236,7 +238,7 @@ fn finish(at: u64, setup: &ClusterSetup, steps: &mut Vec<PlanStep>) {
     steps.push(PlanStep { when, action: PlanAction::Calm, line: None });
     // Nodes that are being drained take clients again; the others refuse the order.
     let who = Selector::Nodes;
-    let undrain = PlanAction::Order { who, order: ModuleOrder::Undrain };
+    let undrain = PlanAction::Command { who, command: ModuleCommand::Undrain };
     steps.push(then(Duration::from_secs(30), undrain));
     let conditions = vec![Condition::SharesWhole, Condition::SharesEven];
     let property = Property::WaitsEnd;

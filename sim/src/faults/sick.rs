@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, DISK_TIMEOUT, StartFailure},
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     storage::StorageLimits,
 };
 
@@ -83,7 +83,7 @@ fn setup(draw: &mut DrawSequence) -> ClusterSetup {
     // Lost datagrams would add to the bounds.
     setup.weather.loss_ppm = 0;
     setup.load.every = Duration::from_millis(draw.pick(&[30, 100]));
-    setup.guard.on_start_failure = draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
+    setup.watchdog.on_start_failure = draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
     setup
 }
 
@@ -141,15 +141,15 @@ fn round(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep
             let (kind, fault) = (ScriptKind::Start, ScriptFault::Fail);
             let who = Selector::Secondary;
             steps.push(after(rest, PlanAction::Script { who, kind, fault, times: 1_000 }));
-            let (who, order) = (Selector::Primary, ModuleOrder::Swap);
-            steps.push(after(Duration::ZERO, PlanAction::Order { who, order }));
+            let (who, command) = (Selector::Primary, ModuleCommand::Swap);
+            steps.push(after(Duration::ZERO, PlanAction::Command { who, command }));
             bound = ROLE_CHANGE * 3;
         }
         CannotServe => {
             let (who, fault) = (Selector::Secondary, disk_faults(sickness, draw));
             steps.push(after(rest, PlanAction::Disk { who, fault, span: None }));
-            let (who, order) = (Selector::Primary, ModuleOrder::Swap);
-            steps.push(after(Duration::ZERO, PlanAction::Order { who, order }));
+            let (who, command) = (Selector::Primary, ModuleCommand::Swap);
+            steps.push(after(Duration::ZERO, PlanAction::Command { who, command }));
             bound += ROLE_CHANGE;
         }
         ReplicationNetworkDown => {
@@ -167,8 +167,8 @@ fn round(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep
 
 /// A disk of the new primary breaks during a switchover, before the application has committed.
 fn strike_the_start(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
-    let (who, order) = (Selector::Host(HostId::A), ModuleOrder::Swap);
-    steps.push(after(REST, PlanAction::Order { who, order }));
+    let (who, command) = (Selector::Host(HostId::A), ModuleCommand::Swap);
+    steps.push(after(REST, PlanAction::Command { who, command }));
     let sickness = draw.pick(&[Sickness::Fails, Sickness::Hangs]);
     let (who, fault) = (Selector::Host(HostId::B), disk_faults(sickness, draw));
     let when = When::Event { trigger: Trigger::AddressSet, nth: 1, delay: Duration::ZERO };
@@ -214,7 +214,7 @@ fn restore(
 fn among_other_faults(seed: u64, draw: &mut DrawSequence) -> RunPlan {
     let mut plan = super::plan(seed / 2);
     plan.name = format!("sick {seed}");
-    plan.setup.guard.on_start_failure = draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
+    plan.setup.watchdog.on_start_failure = draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
     // The steps from the last `calm` on heal the cluster and wait for each other.
     let calm = plan.steps.iter().rposition(|step| step.action == PlanAction::Calm);
     let calm = calm.expect("a random plan ends with a calm");

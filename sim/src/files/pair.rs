@@ -7,8 +7,8 @@ use std::{collections::VecDeque, fmt, io::ErrorKind, sync::LazyLock};
 
 use havre_core::{
     replication::{
-        intent::MarkId,
-        item::{MarkedItem, ResyncStep, StepAnswer},
+        intent::DirtyRegionId,
+        item::{DirtyItem, ResyncStep, StepAnswer},
         record::Location,
         source::SourceMode,
         stream::STREAM_PROTOCOL,
@@ -163,7 +163,7 @@ impl FilePair {
     }
 
     fn is_in_sync(&self) -> bool {
-        self.primary.mode() == SourceMode::Enlisted
+        self.primary.mode() == SourceMode::InSync
     }
 
     /// Delivers messages until both nodes are quiet.
@@ -208,10 +208,10 @@ impl FilePair {
 
     fn event(&mut self, event: PairEvent) {
         // After a cut no barrier completes, so the secondary may still take over.
-        let is_in_sync = self.is_in_sync() || self.primary.mode() == SourceMode::Orphaned;
+        let is_in_sync = self.is_in_sync() || self.primary.mode() == SourceMode::PeerLost;
         match event {
             PairEvent::Cut => self.primary.lose_secondary("the stream is cut"),
-            PairEvent::Reconnect if self.primary.mode() == SourceMode::Orphaned => {
+            PairEvent::Reconnect if self.primary.mode() == SourceMode::PeerLost => {
                 self.primary.take_messages(self.secondary.reconnect());
             }
             PairEvent::Reconnect => {}
@@ -272,7 +272,7 @@ impl FilePair {
             && places.parent(place).and_then(|(dir, name)| dir.unlink(name)).is_ok()
         {
             self.secondary.node.fs.sync_all();
-            self.secondary.damaged(MarkedItem::Entries { directory });
+            self.secondary.damaged(DirtyItem::Entries { directory });
         }
     }
 
@@ -291,7 +291,7 @@ impl FilePair {
                 ScriptedLink { pair: self, round, item: batch.items[0], answers: VecDeque::new() };
             let copied = source
                 .hint(&batch.hints, &mut link)
-                .and_then(|()| source.copy(&batch.orders, &mut link));
+                .and_then(|()| source.copy(&batch.commands, &mut link));
             if self.primary.round() == round {
                 if let Err(error) = &copied {
                     self.resync_failed(error.to_string());
@@ -351,7 +351,7 @@ impl FilePair {
 struct ScriptedLink<'a> {
     pair: &'a mut FilePair,
     round: u64,
-    item: MarkId,
+    item: DirtyRegionId,
     answers: VecDeque<StepAnswer>,
 }
 

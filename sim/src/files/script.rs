@@ -5,6 +5,8 @@
 
 use std::{fmt, str::FromStr};
 
+use crate::syntax::SyntaxError;
+
 /// A small and a large file, hard links, a directory and an excluded directory.
 pub const START: &str = "create a; write a 0; create b; write b 0; write b 5; write b 9; mkdir d; \
     create d/a; write d/a 0; link b d/b; mkdir x; create x/a; write x/a 1; acl d";
@@ -176,16 +178,17 @@ impl FileStep {
 }
 
 impl FromStr for FileScript {
-    type Err = String;
+    type Err = SyntaxError;
 
     /// `#` begins a comment.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
         let steps =
             lines.flat_map(|line| line.split(';')).map(str::trim).filter(|it| !it.is_empty());
         let parse = |step| {
-            FileStep::parse(step)
-                .ok_or_else(|| format!("`{step}` is no step: see scenarios/README.md"))
+            FileStep::parse(step).ok_or_else(|| {
+                SyntaxError::Invalid(format!("`{step}` is no step: see scenarios/README.md"))
+            })
         };
         steps.map(parse).collect::<Result<_, _>>().map(Self)
     }

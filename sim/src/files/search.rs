@@ -101,7 +101,7 @@ impl<'a> FileSearch<'a> {
     /// resynchronising. Short sequences have every call, and their resync is interrupted at every
     /// step; longer ones have the basic calls. Of `parts` searches side by side, this one is number
     /// `part`.
-    pub fn enumerate(&mut self, depth: usize, (part, parts): (usize, usize)) {
+    pub fn enumerate(&mut self, depth: usize, part: usize, parts: usize) {
         let short = (calls(&FEW_PATHS), depth.min(SHORT_CALLS));
         let long = (depth > SHORT_CALLS).then(|| (basic_calls(), depth));
         for (calls, depth) in [short].into_iter().chain(long) {

@@ -4,6 +4,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use havre_runtime::events;
 
+use crate::syntax::SyntaxError;
+
 const SECOND_US: u64 = 1_000_000;
 const DAY_US: u64 = 86_400 * SECOND_US;
 /// How much `--around` shows before a moment and after it, in microseconds.
@@ -20,13 +22,13 @@ pub struct WrittenTime {
 }
 
 impl std::str::FromStr for WrittenTime {
-    type Err = String;
+    type Err = SyntaxError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let wrong = || {
-            format!(
+            SyntaxError::Invalid(format!(
                 "`{text}` is no time: write \"2026-12-18 14:32:05\" or 14:32, in UTC as in logs"
-            )
+            ))
         };
         let (date, time) = match text.trim().split_once([' ', 'T']) {
             Some((date, time)) => (Some(date), time),
@@ -142,7 +144,7 @@ mod tests {
     fn what_is_no_time_is_refused() {
         for text in ["", "14", "24:00", "14:60", "1:2:3:4", "2026-02-30 10:00", "18.12. 14:32"] {
             let read = text.parse::<WrittenTime>();
-            assert!(read.is_err_and(|error| error.contains("is no time")), "{text}");
+            assert!(read.is_err_and(|error| error.to_string().contains("is no time")), "{text}");
         }
     }
 }

@@ -17,7 +17,8 @@ impl Invariant for AckedSurvive {
         let Fact::AppRuns(host) = fact else { return };
         for block in 0..cx.ledger.block_count() {
             if let Some(wrong) = cx.ledger.judge(block, &cx.world.content(*host, block)) {
-                cx.violated(
+                cx.violated_by(
+                    wrong.subject(),
                     Property::AckedSurvive,
                     format!("the application starts on {host}: {wrong}"),
                 );

@@ -59,7 +59,7 @@ impl Invariant for Announced {
             | Fact::PoweredOff(host, _)
             | Fact::Crashed(host) => self.holds(*host, false),
             Fact::Announced(host) => self.due[host.index()] = None,
-            Fact::News(host, event)
+            Fact::Event(host, event)
                 if matches!(event.kind, EventKind::LinkChanged { up: true, .. })
                     && self.held[host.index()] =>
             {

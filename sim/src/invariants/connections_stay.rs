@@ -1,9 +1,12 @@
 //! A connection to a node of a farm is not reset by another node that hears it: not when a node
 //! returns, not when shares change.
 
-use crate::{expect::Property, fact::Fact, oracle::InvariantContext};
-
 use super::{Invariant, clients_once::agreed_after};
+use crate::{
+    expect::Property,
+    fact::Fact,
+    oracle::{InvariantContext, ViolationSubject},
+};
 
 pub(super) struct ConnectionsStay;
 
@@ -16,7 +19,11 @@ impl Invariant for ConnectionsStay {
         let Fact::Reset(client, on, by) = fact else { return };
         if cx.world.joined_for(*on, *by) >= agreed_after(cx) {
             let text = format!("client {client:08x} is connected to {on} and is reset by {by}");
-            cx.violated(Property::ConnectionsStay, text);
+            cx.violated_by(
+                Some(ViolationSubject::Client(*client)),
+                Property::ConnectionsStay,
+                text,
+            );
         }
     }
 }

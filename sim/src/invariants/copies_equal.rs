@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use havre_core::{
     config::module::BarrierAcknowledgement,
-    effect::VolumeNews,
+    effect::VolumeEvent,
     event::EventKind,
     generation::{Generation, Origin},
     status::{Phase, State},
@@ -49,7 +49,7 @@ impl CopiesEqual {
         host: HostId,
         generation: Generation,
         cx: &InvariantContext<'_>,
-    ) -> Option<String> {
+    ) -> Option<crate::ledger::WrongContent> {
         // A write acknowledged in a later generation need not be in this copy.
         let left = self.begun.iter().find(|begun| begun.generation.number > generation.number);
         (0..cx.ledger.block_count()).find_map(|block| {
@@ -68,12 +68,12 @@ impl Invariant for CopiesEqual {
     }
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
-        if let Fact::News(_, event) = fact
+        if let Fact::Event(_, event) = fact
             && let EventKind::GenerationBegun(generation) = event.kind
         {
             self.begins(generation, cx);
         }
-        let Fact::VolumeTold(host, VolumeNews::CaughtUp { generation, .. }) = fact else { return };
+        let Fact::VolumeTold(host, VolumeEvent::CaughtUp { generation, .. }) = fact else { return };
         if cx.setup.contract == BarrierAcknowledgement::Received || cx.setup.policy != Policy::Lease
         {
             // What is acknowledged may have been received and not applied yet, or may have been
@@ -83,7 +83,7 @@ impl Invariant for CopiesEqual {
         if let Some(wrong) = self.wrong(*host, *generation, cx) {
             self.spoiled = true;
             let text = format!("{host} calls itself caught up: {wrong}");
-            cx.violated(Property::CopiesEqual, text);
+            cx.violated_by(wrong.subject(), Property::CopiesEqual, text);
         }
     }
 

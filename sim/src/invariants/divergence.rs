@@ -39,7 +39,7 @@ impl Invariant for NoSilentDivergence {
                 self.acked_apart[host.index()] = true;
                 self.diverged |= self.acked_apart == [true, true];
             }
-            Fact::News(_, event) if matches!(event.kind, EventKind::SplitBrain { .. }) => {
+            Fact::Event(_, event) if matches!(event.kind, EventKind::SplitBrain { .. }) => {
                 self.reported = true;
             }
             _ => {}

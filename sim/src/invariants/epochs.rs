@@ -22,8 +22,8 @@ impl Invariant for EpochsUnique {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         match fact {
-            Fact::News(host, event) => match &event.kind {
-                EventKind::RightObtained { epoch: Some(epoch) } => {
+            Fact::Event(host, event) => match &event.kind {
+                EventKind::LeaseObtained { epoch: Some(epoch) } => {
                     let holder = *self.holders.entry(*epoch).or_insert(*host);
                     if holder != *host {
                         cx.violated(

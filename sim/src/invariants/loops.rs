@@ -32,7 +32,7 @@ impl Invariant for LoopsBounded {
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         let (host, event) = match fact {
             // A repair goes on if the disk refuses the count, which a restart then loses.
-            Fact::Ordered(host, _) | Fact::ChecksNotRecorded(host) => {
+            Fact::Commanded(host, _) | Fact::ChecksNotRecorded(host) => {
                 if let Some(repairs) = self.repairs.get_mut(host.index()) {
                     *repairs = 0;
                     let is_refused = matches!(fact, Fact::ChecksNotRecorded(_));
@@ -48,7 +48,7 @@ impl Invariant for LoopsBounded {
                 self.sequel[host.index()].get_or_insert(RepairSequel::PowerCut);
                 return;
             }
-            Fact::News(host, event) if host.index() < 2 => (host, event),
+            Fact::Event(host, event) if host.index() < 2 => (host, event),
             _ => return,
         };
         let EventKind::ActionCalled { action, by } = &event.kind else { return };
@@ -74,17 +74,17 @@ impl Invariant for LoopsBounded {
                 if self.repairs[index] == 1 && cause.count == 1 && was_reset {
                     self.repairs[index] = 0;
                 }
-                let guard = &cx.setup.guard;
+                let watchdog = &cx.setup.watchdog;
                 // The node's clock may run a little faster than true time.
-                let window = guard.interval - guard.interval / 50;
+                let window = watchdog.interval - watchdog.interval / 50;
                 if self.repairs[index] == 0 || cx.now - self.first[index] >= window {
                     self.repairs[index] = 0;
                     self.first[index] = cx.now;
                 }
                 // A repair that has waited for the refused write is not in the count.
                 self.repairs[index] += u32::from(self.refused[index] != Some(cx.now));
-                let (repairs, max) = (self.repairs[index], guard.maxloop);
-                if repairs > max && !guard.interval.is_zero() {
+                let (repairs, max) = (self.repairs[index], watchdog.maxloop);
+                if repairs > max && !watchdog.interval.is_zero() {
                     let text = format!("{host} repaired {repairs} times, maxloop is {max}");
                     cx.violated(Property::LoopsBounded, text);
                 }

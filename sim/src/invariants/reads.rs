@@ -29,7 +29,11 @@ impl Invariant for ReadsCorrect {
             return;
         }
         if let Some(wrong) = cx.ledger.judge_from(*floor, *block, content) {
-            cx.violated(Property::ReadsCorrect, format!("a client reads on {host}: {wrong}"));
+            cx.violated_by(
+                wrong.subject(),
+                Property::ReadsCorrect,
+                format!("a client reads on {host}: {wrong}"),
+            );
         }
     }
 }

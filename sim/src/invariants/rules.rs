@@ -28,7 +28,7 @@ pub(super) struct RulesKept {
 }
 
 /// The longest time from a failure until the module must react to it.
-fn patience(setup: &ClusterSetup, checker: &CheckerSettings) -> Duration {
+fn grace_period(setup: &ClusterSetup, checker: &CheckerSettings) -> Duration {
     let asked = checker.interval + checker.limit.unwrap_or_default();
     let handle = setup.checks.failover.handle_time + setup.checks.failover.period;
     asked + handle + MARGIN
@@ -63,7 +63,7 @@ impl RulesKept {
     fn judge_start(&self, host: HostId, cx: &mut InvariantContext<'_>) {
         for (settings, config) in Self::waiters(cx.setup).iter().filter(|(_, c)| !c.shared) {
             let name = settings.resource.to_string();
-            let long = patience(cx.setup, settings);
+            let long = grace_period(cx.setup, settings);
             let down = self.failed_for(host, &name, cx.now).is_some_and(|span| span > long);
             let label = label(config);
             if down && !cx.setup.checks.failover.rules.iter().any(|rule| rule.label == label) {
@@ -76,7 +76,7 @@ impl RulesKept {
     fn judge_wait(&self, host: HostId, resources: &[String], cx: &mut InvariantContext<'_>) {
         for (settings, _) in Self::waiters(cx.setup).iter().filter(|(_, c)| c.shared) {
             let name = settings.resource.to_string();
-            let long = patience(cx.setup, settings);
+            let long = grace_period(cx.setup, settings);
             let nowhere = HostId::DATA
                 .into_iter()
                 .all(|h| self.failed_for(h, &name, cx.now).is_some_and(|span| span > long));
@@ -104,7 +104,7 @@ impl Invariant for RulesKept {
                 }
             }
             Fact::AppRuns(host) if host.index() < 2 => self.judge_start(*host, cx),
-            Fact::News(host, event) => {
+            Fact::Event(host, event) => {
                 if let EventKind::ActionCalled {
                     action: ModuleAction::Wait,
                     by: Actor::Detected(cause),

@@ -1,7 +1,7 @@
 //! The application never starts on a copy whose own durable record says that it is blank, half
 //! copied or outdated, unless an administrator forced it.
 
-use havre_core::{effect::ModuleOrder, generation::CopyState};
+use havre_core::{effect::ModuleCommand, generation::CopyState};
 
 use crate::{expect::Property, fact::Fact, oracle::InvariantContext};
 
@@ -19,8 +19,8 @@ impl Invariant for NoStaleStart {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         match fact {
-            Fact::Ordered(host, ModuleOrder::Prim { .. }) => self.forced[host.index()] = true,
-            Fact::Ordered(host, ModuleOrder::Stop | ModuleOrder::ForceStop) => {
+            Fact::Commanded(host, ModuleCommand::Prim { .. }) => self.forced[host.index()] = true,
+            Fact::Commanded(host, ModuleCommand::Stop | ModuleCommand::ForceStop) => {
                 self.forced[host.index()] = false;
             }
             Fact::AppRuns(host) => {

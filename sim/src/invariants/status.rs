@@ -64,7 +64,7 @@ impl Invariant for StatusTruthful {
                 self.runs[host.index()] = false;
                 self.address[host.index()] = false;
             }
-            Fact::News(host, event) => {
+            Fact::Event(host, event) => {
                 if let EventKind::StateChanged { to: (state, phase), .. } = event.kind {
                     self.claims[host.index()] = Some((cx.now, state, phase));
                 }

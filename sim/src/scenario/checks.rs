@@ -18,7 +18,10 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::{SpannedError, SpannedText, span_of};
-use crate::plan::{CheckCommand, CheckStep, GuardSetup};
+use crate::{
+    plan::{CheckCommand, CheckStep, WatchdogSetup},
+    syntax::SyntaxError,
+};
 
 /// `[[check]]`.
 #[derive(Deserialize)]
@@ -144,8 +147,8 @@ fn checked(check: &RawCheck) -> Result<CheckerConfig, SpannedError> {
 }
 
 impl RawGuard {
-    pub(super) fn read(&self) -> Result<GuardSetup, SpannedError> {
-        let default = GuardSetup::default();
+    pub(super) fn read(&self) -> Result<WatchdogSetup, SpannedError> {
+        let default = WatchdogSetup::default();
         let on_start_failure = match &self.on_start_failure {
             None => StartFailure::Ignore,
             Some(text) => match text.get_ref().as_str() {
@@ -155,7 +158,7 @@ impl RawGuard {
                 _ => return Err((text.span(), "write stop, failover or ignore".into())),
             },
         };
-        Ok(GuardSetup {
+        Ok(WatchdogSetup {
             maxloop: self.maxloop.unwrap_or(default.maxloop),
             interval: time(&self.interval, default.interval)?,
             retry: self.retry.as_ref().map(span_of).transpose()?,
@@ -174,10 +177,10 @@ pub(super) const CHANGES: [(&str, CheckStep); 4] = [
 ];
 
 /// Reads `custom.x down` or `errd off`.
-pub(super) fn question(text: &str) -> Result<CheckCommand, String> {
-    let (what, to) = text
-        .split_once(' ')
-        .ok_or_else(|| format!("`{text}`: write `custom.x down` or `errd off`"))?;
+pub(super) fn question(text: &str) -> Result<CheckCommand, SyntaxError> {
+    let (what, to) = text.split_once(' ').ok_or_else(|| {
+        SyntaxError::Invalid(format!("`{text}`: write `custom.x down` or `errd off`"))
+    })?;
     let switches = [
         MaintenanceSwitch::Errd,
         MaintenanceSwitch::Checker,
@@ -187,7 +190,7 @@ pub(super) fn question(text: &str) -> Result<CheckCommand, String> {
     match (switches.into_iter().find(|s| s.word() == what), to) {
         (Some(switch), "on") => Ok(CheckCommand::Switch(switch, true)),
         (Some(switch), "off") => Ok(CheckCommand::Switch(switch, false)),
-        (Some(_), _) => Err(format!("`{to}`: a switch is on or off")),
+        (Some(_), _) => Err(SyntaxError::Invalid(format!("`{to}`: a switch is on or off"))),
         (None, _) => Ok(CheckCommand::Set(what.parse()?, to.parse()?)),
     }
 }
@@ -196,15 +199,15 @@ pub(super) fn question(text: &str) -> Result<CheckCommand, String> {
 pub(super) fn text(setup: &crate::plan::ClusterSetup) -> String {
     use std::fmt::Write as _;
     let mut out = String::new();
-    let guard = &setup.guard;
+    let watchdog = &setup.watchdog;
     let ms = |span: Duration| format!("\"{}ms\"", span.as_millis());
-    if *guard != GuardSetup::default() {
-        let _ = write!(out, "\n[guard]\nmaxloop = {}\n", guard.maxloop);
-        let _ = writeln!(out, "interval = {}\nreboot = {}", ms(guard.interval), guard.reboot);
-        if let Some(retry) = guard.retry {
+    if *watchdog != WatchdogSetup::default() {
+        let _ = write!(out, "\n[guard]\nmaxloop = {}\n", watchdog.maxloop);
+        let _ = writeln!(out, "interval = {}\nreboot = {}", ms(watchdog.interval), watchdog.reboot);
+        if let Some(retry) = watchdog.retry {
             let _ = writeln!(out, "retry = {}", ms(retry));
         }
-        let word = match guard.on_start_failure {
+        let word = match watchdog.on_start_failure {
             StartFailure::Stop => "stop",
             StartFailure::Failover => "failover",
             StartFailure::Ignore => "ignore",

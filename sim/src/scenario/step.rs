@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use havre_core::effect::ModuleOrder;
+use havre_core::effect::ModuleCommand;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -14,11 +14,12 @@ use crate::{
     expect::{Condition, Property},
     net::{LinkConditions, NETS_MAX},
     plan::{DiskStep, PlanAction, PlanStep, ScriptFault, ScriptKind, Selector, Trigger, When},
+    syntax::SyntaxError,
     time::{SimTime, micros},
 };
 
 /// Reads a span such as `300ms`, `2s`, `1.5s`, `40us` or `2min`.
-pub fn parse_span(text: &str) -> Result<Duration, String> {
+pub fn parse_span(text: &str) -> Result<Duration, SyntaxError> {
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let scale = match unit.trim() {
@@ -26,9 +27,14 @@ pub fn parse_span(text: &str) -> Result<Duration, String> {
         "ms" => 1e3,
         "s" => 1e6,
         "min" => 60e6,
-        _ => return Err(format!("`{text}` is no span: write 40us, 300ms, 1.5s or 2min")),
+        _ => {
+            return Err(SyntaxError::Invalid(format!(
+                "`{text}` is no span: write 40us, 300ms, 1.5s or 2min"
+            )));
+        }
     };
-    let number: f64 = number.parse().map_err(|_| format!("`{text}` is no span"))?;
+    let number: f64 =
+        number.parse().map_err(|_| SyntaxError::Invalid(format!("`{text}` is no span")))?;
     Ok(Duration::from_micros((number * scale).round() as u64))
 }
 
@@ -41,28 +47,28 @@ pub(super) const TRIGGERS: [(&str, Trigger); 11] = [
     ("write", Trigger::Write),
     ("address set", Trigger::AddressSet),
     ("address removed", Trigger::AddressRemoved),
-    ("right lost", Trigger::RightLost),
+    ("right lost", Trigger::LeaseLost),
     ("stop script", Trigger::StopScript),
     ("record", Trigger::Record),
-    ("solo", Trigger::Solo),
+    ("solo", Trigger::Standalone),
 ];
 
 /// The names of orders.
-pub(super) const ORDERS: [(&str, ModuleOrder); 14] = [
-    ("start", ModuleOrder::Start),
-    ("prim", ModuleOrder::Prim { full_resync: false, force: false }),
-    ("prim fullsync", ModuleOrder::Prim { full_resync: true, force: false }),
-    ("prim force", ModuleOrder::Prim { full_resync: false, force: true }),
-    ("second", ModuleOrder::Second { full_resync: false }),
-    ("second fullsync", ModuleOrder::Second { full_resync: true }),
-    ("stop", ModuleOrder::Stop),
-    ("forcestop", ModuleOrder::ForceStop),
-    ("restart", ModuleOrder::Restart),
-    ("stopstart", ModuleOrder::StopStart),
-    ("swap", ModuleOrder::Swap),
-    ("drain", ModuleOrder::Drain { stop: false }),
-    ("drain stop", ModuleOrder::Drain { stop: true }),
-    ("undrain", ModuleOrder::Undrain),
+pub(super) const COMMANDS: [(&str, ModuleCommand); 14] = [
+    ("start", ModuleCommand::Start),
+    ("prim", ModuleCommand::Prim { full_resync: false, force: false }),
+    ("prim fullsync", ModuleCommand::Prim { full_resync: true, force: false }),
+    ("prim force", ModuleCommand::Prim { full_resync: false, force: true }),
+    ("second", ModuleCommand::Second { full_resync: false }),
+    ("second fullsync", ModuleCommand::Second { full_resync: true }),
+    ("stop", ModuleCommand::Stop),
+    ("forcestop", ModuleCommand::ForceStop),
+    ("restart", ModuleCommand::Restart),
+    ("stopstart", ModuleCommand::StopStart),
+    ("swap", ModuleCommand::Swap),
+    ("drain", ModuleCommand::Drain { stop: false }),
+    ("drain stop", ModuleCommand::Drain { stop: true }),
+    ("undrain", ModuleCommand::Undrain),
 ];
 
 /// The names of what scripts do on demand.
@@ -77,34 +83,40 @@ pub(super) const SCRIPT_FAULTS: [(&str, (ScriptKind, ScriptFault)); 8] = [
     ("start_sec fails", (ScriptKind::StartSec, ScriptFault::Fail)),
 ];
 
-fn named<T: Copy>(names: &[(&str, T)], text: &str, what: &str) -> Result<T, String> {
+fn named<T: Copy>(
+    names: &[(&'static str, T)],
+    text: &str,
+    what: &'static str,
+) -> Result<T, SyntaxError> {
     names.iter().find(|(name, _)| *name == text).map(|(_, value)| *value).ok_or_else(|| {
         let known: Vec<&str> = names.iter().map(|(name, _)| *name).collect();
-        format!("unknown {what} `{text}`; known: {}", known.join(", "))
+        SyntaxError::Unknown { what, word: text.to_owned(), known }
     })
 }
 
 /// Two sides: `a | b` in both directions, `a > b` in one.
-fn sides(text: &str) -> Result<(Selector, Selector, bool), String> {
+fn sides(text: &str) -> Result<(Selector, Selector, bool), SyntaxError> {
     let (both, halves) = match text.split_once('|') {
         Some(halves) => (true, halves),
         None => match text.split_once('>') {
             Some(halves) => (false, halves),
             None => {
-                return Err(format!("`{text}`: write `a | b` (both ways) or `a > b` (one way)"));
+                return Err(SyntaxError::Invalid(format!(
+                    "`{text}`: write `a | b` (both ways) or `a > b` (one way)"
+                )));
             }
         },
     };
     Ok((halves.0.trim().parse()?, halves.1.trim().parse()?, both))
 }
 
-fn conditions(text: &str) -> Result<Vec<Condition>, String> {
+fn conditions(text: &str) -> Result<Vec<Condition>, SyntaxError> {
     text.split(',').map(|part| part.trim().parse()).collect()
 }
 
 /// Reads a step: its moment, its verb and their modifiers. A key that none of them reads is a
 /// mistake.
-pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, String> {
+pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, SyntaxError> {
     let mut keys = StepKeys(keys.clone());
     let when = keys.when()?;
     let given = |(verb, _): &&(&str, VerbReader)| {
@@ -115,29 +127,34 @@ pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, String> 
         let keys: Vec<_> = keys.0.keys().map(|key| format!("`{key}`")).collect();
         let (count, keys) = (verbs.len(), keys.join(", "));
         if count > 0 {
-            return Err(format!("a step has exactly one verb, not {count}: {keys}"));
+            return Err(SyntaxError::Invalid(format!(
+                "a step has exactly one verb, not {count}: {keys}"
+            )));
         }
         let known: Vec<&str> = VERBS.iter().map(|(verb, _)| *verb).collect();
-        return Err(format!("no verb among {keys}; the verbs are {}", known.join(", ")));
+        return Err(SyntaxError::Invalid(format!(
+            "no verb among {keys}; the verbs are {}",
+            known.join(", ")
+        )));
     };
     let text = match keys.0.remove(*verb) {
         Some(toml::Value::String(text)) => text,
         Some(toml::Value::Boolean(true)) => "true".to_owned(),
-        other => return Err(format!("`{verb}` is a text, not {other:?}")),
+        other => return Err(SyntaxError::Invalid(format!("`{verb}` is a text, not {other:?}"))),
     };
     let action = read(&text, &mut keys)?;
     match keys.0.keys().next() {
-        Some(name) => Err(format!("`{name}` means nothing to this verb")),
+        Some(name) => Err(SyntaxError::Invalid(format!("`{name}` means nothing to this verb"))),
         None => Ok(PlanStep { when, action, line: Some(line) }),
     }
 }
 
 impl std::str::FromStr for PlanStep {
-    type Err = String;
+    type Err = SyntaxError;
     /// Reads a step as it stands in a timeline, without its braces.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let entry: toml::Table = toml::from_str(&format!("step = {{ {text} }}"))
-            .map_err(|error: toml::de::Error| error.message().to_owned())?;
+            .map_err(|error: toml::de::Error| SyntaxError::from(error.message()))?;
         match entry.get("step") {
             Some(toml::Value::Table(keys)) => read(keys, 1),
             _ => Err("a step is a list of keys and values".into()),
@@ -149,20 +166,23 @@ impl std::str::FromStr for PlanStep {
 struct StepKeys(toml::Table);
 
 impl StepKeys {
-    fn take<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, String> {
+    fn take<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, SyntaxError> {
         let value = self.0.remove(name).map(toml::Value::try_into);
-        value.transpose().map_err(|error| format!("`{name}`: {}", error.message()))
+        value
+            .transpose()
+            .map_err(|error| SyntaxError::Invalid(format!("`{name}`: {}", error.message())))
     }
 
-    fn span(&mut self, name: &str) -> Result<Option<Duration>, String> {
+    fn span(&mut self, name: &str) -> Result<Option<Duration>, SyntaxError> {
         self.take::<String>(name)?.map(|text| parse_span(&text)).transpose()
     }
 
-    fn share(&mut self, name: &str) -> Result<u32, String> {
-        share(self.take(name)?.unwrap_or(0.0)).map_err(|error| format!("`{name}`: {error}"))
+    fn share(&mut self, name: &str) -> Result<u32, SyntaxError> {
+        share(self.take(name)?.unwrap_or(0.0))
+            .map_err(|error| SyntaxError::Invalid(format!("`{name}`: {error}")))
     }
 
-    fn net(&mut self) -> Result<Option<u8>, String> {
+    fn net(&mut self) -> Result<Option<u8>, SyntaxError> {
         match self.take("net")? {
             Some(net) if usize::from(net) >= NETS_MAX => Err("`net` is 0 or 1".into()),
             net => Ok(net),
@@ -170,19 +190,21 @@ impl StepKeys {
     }
 
     /// What a verb does.
-    fn what(&mut self, verb: &str) -> Result<String, String> {
-        self.take("do")?.ok_or_else(|| format!("`{verb}` needs `do`"))
+    fn what(&mut self, verb: &str) -> Result<String, SyntaxError> {
+        self.take("do")?.ok_or_else(|| SyntaxError::Invalid(format!("`{verb}` needs `do`")))
     }
 
     /// Whether a modifier is there, which takes one word only.
-    fn says(&mut self, name: &str, word: &str) -> Result<bool, String> {
+    fn says(&mut self, name: &str, word: &str) -> Result<bool, SyntaxError> {
         match self.take::<String>(name)? {
-            Some(given) if given != word => Err(format!("`{name}` is `{word}`, not `{given}`")),
+            Some(given) if given != word => {
+                Err(SyntaxError::Invalid(format!("`{name}` is `{word}`, not `{given}`")))
+            }
             given => Ok(given.is_some()),
         }
     }
 
-    fn when(&mut self) -> Result<When, String> {
+    fn when(&mut self) -> Result<When, SyntaxError> {
         match (self.span("at")?, self.span("after")?, self.take::<String>("when")?) {
             (Some(at), None, None) => Ok(When::At(SimTime::from_micros(micros(at)))),
             (None, Some(after), None) => Ok(When::After(after)),
@@ -198,7 +220,7 @@ impl StepKeys {
 }
 
 /// Reads the text of a verb, and its modifiers.
-type VerbReader = fn(&str, &mut StepKeys) -> Result<PlanAction, String>;
+type VerbReader = fn(&str, &mut StepKeys) -> Result<PlanAction, SyntaxError>;
 
 /// Every verb. What is read here is written by `text::action_text`.
 const VERBS: [(&str, VerbReader); 26] = [
@@ -249,10 +271,10 @@ const VERBS: [(&str, VerbReader); 26] = [
     ("disk", disk),
     ("script", script),
     ("order", |who, keys| {
-        let (who, order) = (who.parse()?, named(&ORDERS, &keys.what("order")?, "order")?);
+        let (who, command) = (who.parse()?, named(&COMMANDS, &keys.what("order")?, "order")?);
         Ok(match keys.says("by", "detector")? {
-            false => PlanAction::Order { who, order },
-            true => PlanAction::OrderBy { who, order },
+            false => PlanAction::Command { who, command },
+            true => PlanAction::CommandBy { who, command },
         })
     }),
     ("check", |who, keys| {
@@ -286,7 +308,7 @@ const VERBS: [(&str, VerbReader); 26] = [
     ("end", |_, _| Ok(PlanAction::End)),
 ];
 
-fn weather(text: &str, keys: &mut StepKeys) -> Result<PlanAction, String> {
+fn weather(text: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
     let (from, to, _) = sides(text)?;
     let mut weather = LinkConditions {
         loss_ppm: keys.share("loss")?,
@@ -300,7 +322,7 @@ fn weather(text: &str, keys: &mut StepKeys) -> Result<PlanAction, String> {
     Ok(PlanAction::Weather { from, to, weather, net: keys.net()?, span: keys.span("for")? })
 }
 
-fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, String> {
+fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
     let who = who.parse()?;
     let fault: String = keys.take("fault")?.ok_or("`disk` needs `fault`")?;
     let (area, fault) = match fault.split_once(' ') {
@@ -311,14 +333,18 @@ fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, String> {
     let mut words = fault.split_whitespace();
     let name = words.next().unwrap_or_default();
     let amount: Option<f64> = match words.next() {
-        Some(word) => Some(word.parse().map_err(|_| format!("`{word}` is no number"))?),
+        Some(word) => {
+            Some(word.parse().map_err(|_| SyntaxError::Invalid(format!("`{word}` is no number")))?)
+        }
         None => None,
     };
     let rate = ppm(amount.unwrap_or(1.0));
     let healthy = DiskFaults { area, ..DiskFaults::default() };
     let once = |fault| match area {
         DiskArea::Whole => Ok(PlanAction::Disk { who, fault, span: None }),
-        _ => Err(format!("`{name}` takes no `data` or `state` in front of it")),
+        _ => {
+            Err(SyntaxError::Invalid(format!("`{name}` takes no `data` or `state` in front of it")))
+        }
     };
     let faults = match name {
         "healthy" => DiskFaults::default(),
@@ -340,17 +366,17 @@ fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, String> {
         "snapshot" => return once(DiskStep::Snapshot),
         "revert" => return once(DiskStep::Revert),
         other => {
-            return Err(format!(
+            return Err(SyntaxError::Invalid(format!(
                 "unknown disk fault `{other}`; known: healthy, full, slow N, read-errors P, \
                  write-errors P, flush-errors P, lying-flush, misdirect P, rot, replace, empty, \
                  back-up, put-back, fails, hangs, cannot-serve, snapshot, revert"
-            ));
+            )));
         }
     };
     Ok(PlanAction::Disk { who, fault: DiskStep::Faults(faults), span: keys.span("for")? })
 }
 
-fn script(who: &str, keys: &mut StepKeys) -> Result<PlanAction, String> {
+fn script(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
     let fault: String = keys.take("fault")?.ok_or("`script` needs `fault`")?;
     let (kind, fault) = named(&SCRIPT_FAULTS, &fault, "script fault")?;
     let times = keys.take("times")?.unwrap_or(1);

@@ -6,7 +6,7 @@ use havre_core::config::module::BarrierAcknowledgement;
 
 use super::{
     checks::CHANGES,
-    step::{ORDERS, SCRIPT_FAULTS, TRIGGERS},
+    step::{COMMANDS, SCRIPT_FAULTS, TRIGGERS},
 };
 use crate::{
     disk::{DiskArea, DiskFaults},
@@ -126,12 +126,12 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
             let fault = script_text(*kind, *fault);
             format!("script = \"{}\", fault = \"{fault}\", times = {times}", who.name())
         }
-        PlanAction::Order { who, order } => {
-            format!("order = \"{}\", do = \"{}\"", who.name(), name_of(&ORDERS, *order))
+        PlanAction::Command { who, command } => {
+            format!("order = \"{}\", do = \"{}\"", who.name(), name_of(&COMMANDS, *command))
         }
-        PlanAction::OrderBy { who, order } => {
-            let order = name_of(&ORDERS, *order);
-            format!("order = \"{}\", do = \"{order}\", by = \"detector\"", who.name())
+        PlanAction::CommandBy { who, command } => {
+            let command = name_of(&COMMANDS, *command);
+            format!("order = \"{}\", do = \"{command}\", by = \"detector\"", who.name())
         }
         PlanAction::Check { who, what, to } => {
             let to = name_of(&CHANGES, *to);

@@ -64,7 +64,7 @@ pub(super) const fn is_clone(ip: IpAddr) -> bool {
 }
 
 /// Runs a clone of the node on `original` until it is switched off.
-pub(super) async fn run(original: HostId, start: CloneStart) -> Result<(), String> {
+pub(super) async fn run(original: HostId, start: CloneStart) -> anyhow::Result<()> {
     let CloneStart { config, saved, run, secret, has_taken_name, span } = start;
     let name = config.cluster.name_of(config.node).to_owned();
     let of_agent = agent_config(&config, Incarnation(secret | 1), u64::from(run) + RUN_LEAD);
@@ -77,7 +77,7 @@ pub(super) async fn run(original: HostId, start: CloneStart) -> Result<(), Strin
     let node = Node::new(config, Rng::new(secret));
     tokio::select! {
         biased;
-        () = os.serves.notified() => Err(format!("the clone of {name} sets the virtual address")),
+        () = os.serves.notified() => Err(anyhow::anyhow!("the clone of {name} sets the virtual address")),
         () = tokio::time::sleep(span.unwrap_or_default()), if span.is_some() => Ok(()),
         ended = agent::run(node, net, Rc::clone(&os), of_agent, letters) => ended,
     }
@@ -136,7 +136,7 @@ impl Os for CloneOs {
         Instant::from_millis(1) + self.booted.elapsed()
     }
 
-    async fn load(&self) -> Result<SavedState, String> {
+    async fn load(&self) -> anyhow::Result<SavedState> {
         Ok(self.saved.take())
     }
 
@@ -181,7 +181,7 @@ impl Os for CloneOs {
         Outcome::Done
     }
 
-    fn guard(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
+    fn watchdog(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
 
     fn notify(&self, _event: &Event) {}
 }

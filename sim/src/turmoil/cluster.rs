@@ -4,7 +4,7 @@ use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc};
 
 use havre_core::{
     effect::{Command, Effect, NodeInput, WitnessRecord},
-    filter::FilterNews,
+    filter::FilterEvent,
     ids::{CheckerId, ClusterId, Incarnation, LinkId, NodeId},
     machine::{Machine, Out},
     node::{Node, NodeConfig},
@@ -41,7 +41,7 @@ use crate::{
 pub(super) const CLUSTER: ClusterId = ClusterId(0x4a76);
 
 /// Runs the daemon of a host until it is crashed.
-pub(super) async fn daemon(port: Rc<DaemonPort>) -> Result<(), String> {
+pub(super) async fn daemon(port: Rc<DaemonPort>) -> anyhow::Result<()> {
     if port.host == HostId::W { arbiter(port).await } else { member(port).await }
 }
 
@@ -87,8 +87,8 @@ pub(super) fn agent_config(config: &NodeConfig, incarnation: Incarnation, run: u
     AgentConfig { incarnation, peers, sealer: Sealer::new(identity, run), journal: None }
 }
 
-async fn member(port: Rc<DaemonPort>) -> Result<(), String> {
-    let (config, volume) = port.birth.node.clone().ok_or("a data node has a configuration")?;
+async fn member(port: Rc<DaemonPort>) -> anyhow::Result<()> {
+    let (config, volume) = port.birth.node.clone().expect("a data node has a configuration");
     let ends = port.take_ends();
     let config_of_agent = agent_config(&config, port.birth.incarnation, u64::from(port.run));
     let sockets = bind().await?;
@@ -131,13 +131,13 @@ async fn watch(mut findings: mpsc::UnboundedReceiver<(CheckerId, Finding)>, inbo
 }
 
 /// Passes on what the operating system sees of a farm's connections.
-async fn tell_of_connections(mut news: mpsc::UnboundedReceiver<FilterNews>, inbox: &Inbox) {
-    while let Some(news) = news.recv().await {
-        inbox.filter_news(MODULE, news);
+async fn tell_of_connections(mut event: mpsc::UnboundedReceiver<FilterEvent>, inbox: &Inbox) {
+    while let Some(event) = event.recv().await {
+        inbox.filter_event(MODULE, event);
     }
 }
 
-async fn arbiter(port: Rc<DaemonPort>) -> Result<(), String> {
+async fn arbiter(port: Rc<DaemonPort>) -> anyhow::Result<()> {
     let ends = port.take_ends();
     let identity = MemberIdentity::of_witness(CLUSTER, witness_key(&cluster_key()));
     let sealer = Sealer::new(identity, u64::from(port.run));

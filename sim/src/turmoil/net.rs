@@ -35,24 +35,24 @@ pub(super) fn net_of(link: LinkId) -> u8 {
 }
 
 /// Opens the sockets of a host.
-pub(super) async fn bind() -> Result<Sockets, String> {
+pub(super) async fn bind() -> anyhow::Result<Sockets> {
     let open = async |net| {
         let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        UdpSocket::bind((any, port_of(net))).await.map_err(|error| error.to_string())
+        UdpSocket::bind((any, port_of(net))).await
     };
     Ok(Rc::new([open(0).await?, open(1).await?]))
 }
 
 /// Passes on what comes in, for ever.
-pub(super) async fn listen(port: &DaemonPort, sockets: &Sockets) -> Result<(), String> {
+pub(super) async fn listen(port: &DaemonPort, sockets: &Sockets) -> anyhow::Result<()> {
     tokio::try_join!(receive(port, &sockets[0], 0), receive(port, &sockets[1], 1)).map(|_| ())
 }
 
-async fn receive(port: &DaemonPort, socket: &UdpSocket, net: u8) -> Result<(), String> {
+async fn receive(port: &DaemonPort, socket: &UdpSocket, net: u8) -> anyhow::Result<()> {
     let mut buffer = vec![0; NUMBER_BYTES + DATAGRAM_BYTES_MAX];
     loop {
         let received = socket.recv_from(&mut buffer).await;
-        let (length, from) = received.map_err(|error| error.to_string())?;
+        let (length, from) = received?;
         if let Some((number, bytes)) = buffer[..length].split_first_chunk::<NUMBER_BYTES>() {
             if is_clone(from.ip()) {
                 port.datagram(Datagram { link: LinkId(net.into()), from, bytes: bytes.to_vec() });

@@ -51,37 +51,37 @@ impl Os for HostOs {
         self.sleep(deadline).await;
     }
 
-    async fn load(&self) -> Result<SavedState, String> {
+    async fn load(&self) -> anyhow::Result<SavedState> {
         Ok(self.port.birth.saved.clone())
     }
 
     async fn persist(&self, record: Record) -> Outcome {
         let record = SavedRecord::Node(record);
-        self.port.order(|op| DaemonRequest::Persist { op, record }).await
+        self.port.perform(|op| DaemonRequest::Persist { op, record }).await
     }
 
     async fn run_script(&self, _module: ModuleId, call: ScriptCall) -> ScriptEnd {
-        match self.port.order(|op| DaemonRequest::Script { op, call }).await {
+        match self.port.perform(|op| DaemonRequest::Script { op, call }).await {
             Outcome::Script(end) => end,
             other => ScriptEnd::NotStarted(format!("{other:?}")),
         }
     }
 
     async fn kill_scripts(&self, _module: ModuleId) -> Outcome {
-        self.port.order(|op| DaemonRequest::KillScripts { op }).await
+        self.port.perform(|op| DaemonRequest::KillScripts { op }).await
     }
 
     async fn address(&self, _module: ModuleId, request: AddressRequest) -> Outcome {
-        self.port.order(|op| DaemonRequest::Address { op, request }).await
+        self.port.perform(|op| DaemonRequest::Address { op, request }).await
     }
 
     async fn filter(&self, _module: ModuleId, request: FilterRequest) -> Outcome {
-        self.port.order(|op| DaemonRequest::Filter { op, request }).await
+        self.port.perform(|op| DaemonRequest::Filter { op, request }).await
     }
 
     async fn ping(&self, _targets: Vec<IpAddr>, limit: Duration) -> bool {
         let limit_us = micros(limit);
-        self.port.order(|op| DaemonRequest::Ping { op, limit_us }).await == Outcome::Reached(true)
+        self.port.perform(|op| DaemonRequest::Ping { op, limit_us }).await == Outcome::Reached(true)
     }
 
     async fn probe(
@@ -92,7 +92,7 @@ impl Os for HostOs {
         limit: Option<Duration>,
     ) -> Finding {
         let limit_us = limit.map(micros);
-        match self.port.order(|op| DaemonRequest::Probe { op, checker, limit_us }).await {
+        match self.port.perform(|op| DaemonRequest::Probe { op, checker, limit_us }).await {
             Outcome::Probed(finding) => finding,
             other => Finding::Unable(format!("{other:?}")),
         }
@@ -112,7 +112,7 @@ impl Os for HostOs {
 
     async fn volume(&self, _module: ModuleId, request: VolumeRequest) -> Outcome {
         let serves = matches!(request, VolumeRequest::Serve { .. });
-        self.port.wish(DaemonRequest::Ordered(request.clone()));
+        self.port.wish(DaemonRequest::Commanded(request.clone()));
         let (op, ended) = self.port.expect_end();
         self.port.volume_input(VolumeInput::Request { op, request });
         let outcome =
@@ -123,12 +123,12 @@ impl Os for HostOs {
         outcome
     }
 
-    fn guard(&self, changes: &[(ModuleId, Option<Instant>)]) {
-        changes.iter().for_each(|(_, until)| self.port.wish(DaemonRequest::Guard(*until)));
+    fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]) {
+        changes.iter().for_each(|(_, until)| self.port.wish(DaemonRequest::Watchdog(*until)));
     }
 
     fn notify(&self, event: &Event) {
-        self.port.wish(DaemonRequest::News(event.clone()));
+        self.port.wish(DaemonRequest::Event(event.clone()));
     }
 }
 
@@ -141,7 +141,7 @@ impl WitnessOs for HostOs {
         self.sleep(deadline).await;
     }
 
-    async fn load(&self) -> Result<BTreeMap<WitnessKey, WitnessRecord>, String> {
+    async fn load(&self) -> anyhow::Result<BTreeMap<WitnessKey, WitnessRecord>> {
         Ok(witness_records(&self.port))
     }
 
@@ -151,6 +151,6 @@ impl WitnessOs for HostOs {
 
     async fn persist(&self, (_, _): WitnessKey, record: WitnessRecord) -> bool {
         let record = SavedRecord::Witness(record);
-        self.port.order(|op| DaemonRequest::Persist { op, record }).await == Outcome::Done
+        self.port.perform(|op| DaemonRequest::Persist { op, record }).await == Outcome::Done
     }
 }

@@ -15,6 +15,7 @@ use ::turmoil::net::{
     TcpStream,
     tcp::{OwnedReadHalf, OwnedWriteHalf},
 };
+use anyhow::anyhow;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::mpsc,
@@ -184,7 +185,7 @@ impl Incoming {
         mut read: OwnedReadHalf,
         mut permits: mpsc::UnboundedReceiver<Permit>,
     ) {
-        let mut waiting: VecDeque<Result<Vec<u8>, String>> = VecDeque::new();
+        let mut waiting: VecDeque<anyhow::Result<Vec<u8>>> = VecDeque::new();
         let mut ended = false;
         let mut bytes = vec![0; READ_BYTES];
         loop {
@@ -193,19 +194,19 @@ impl Incoming {
                 permit = permits.recv() => {
                     let passed = match permit {
                         Some(Permit::Pass) => waiting.pop_front(),
-                        _ => Some(Err("the connection timed out".into())),
+                        _ => Some(Err(anyhow!("the connection timed out"))),
                     };
                     let outcome = passed.map_or(Ok(()), |passed| self.pass(passed));
                     if let Err(reason) = outcome {
-                        let _ = self.events.send((self.id, StreamEvent::Gone(reason)));
+                        let _ = self.events.send((self.id, StreamEvent::Gone(reason.to_string())));
                         return;
                     }
                 }
                 read = read.read(&mut bytes), if !ended && waiting.len() < WAITING_MAX => {
                     waiting.push_back(match read {
-                        Ok(0) => Err("the connection ended".into()),
+                        Ok(0) => Err(anyhow!("the connection ended")),
                         Ok(length) => Ok(bytes[..length].to_vec()),
-                        Err(error) => Err(format!("the connection broke: {error}")),
+                        Err(error) => Err(anyhow!("the connection broke: {error}")),
                     });
                     ended = matches!(waiting.back(), Some(Err(_)));
                     self.port.wish(DaemonRequest::Segment { stream: self.id, from: self.peer });
@@ -215,14 +216,14 @@ impl Incoming {
     }
 
     /// Takes a segment that may pass; an error ends the stream.
-    fn pass(&mut self, segment: Result<Vec<u8>, String>) -> Result<(), String> {
+    fn pass(&mut self, segment: anyhow::Result<Vec<u8>>) -> anyhow::Result<()> {
         self.buffer.extend_from_slice(&segment?);
         loop {
             let decoded = match self.side {
                 StreamEnd::Source => VolumeFrame::decode_to_source(&self.buffer),
                 StreamEnd::Target => VolumeFrame::decode_to_target(&self.buffer),
             };
-            let Some((frame, used)) = decoded.map_err(|error| error.to_string())? else {
+            let Some((frame, used)) = decoded? else {
                 return Ok(());
             };
             self.buffer.drain(..used);

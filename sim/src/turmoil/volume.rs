@@ -43,10 +43,10 @@ pub(super) async fn run(
     config: VolumeConfig,
     mut inputs: mpsc::UnboundedReceiver<VolumeInput>,
     inbox: Inbox,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    let listener = TcpListener::bind((any, STREAM_PORT)).await.map_err(|e| e.to_string())?;
-    let (events, mut news) = mpsc::unbounded_channel();
+    let listener = TcpListener::bind((any, STREAM_PORT)).await?;
+    let (events, mut volume_event) = mpsc::unbounded_channel();
     let mut volume = SimVolume::new(config, Rng::new(port.birth.secret ^ 1));
     if port.distrusts_cache.get() {
         volume.distrust_cache();
@@ -66,9 +66,9 @@ pub(super) async fn run(
         let woken = tokio::select! {
             biased;
             Some(input) = inputs.recv() => VolumeWakeup::Input(input),
-            Some((stream, event)) = news.recv() => VolumeWakeup::Stream(stream, event),
+            Some((stream, event)) = volume_event.recv() => VolumeWakeup::Stream(stream, event),
             accepted = listener.accept() => {
-                let (tcp, from) = accepted.map_err(|error| error.to_string())?;
+                let (tcp, from) = accepted?;
                 VolumeWakeup::Accepted(tcp, from)
             }
             () = port.volume_alarm.wait(deadline) => VolumeWakeup::Time,
@@ -138,9 +138,9 @@ impl HostedVolume {
                     self.port.wish(DaemonRequest::Called { id, answer });
                 }
                 VolumeAction::Completed { op, outcome } => self.port.completed(op, outcome),
-                VolumeAction::News(news) => {
-                    self.port.wish(DaemonRequest::Told(news.clone()));
-                    self.inbox.volume_news(MODULE, news);
+                VolumeAction::Event(event) => {
+                    self.port.wish(DaemonRequest::Told(event.clone()));
+                    self.inbox.volume_event(MODULE, event);
                 }
             }
         }

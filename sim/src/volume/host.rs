@@ -12,6 +12,7 @@ use havre_core::{
     time::Instant,
 };
 use havre_replication::{
+    ReplicationError,
     blocks::{
         BlockBuffer, BlockDisks, BlockFault, BlockOperation, BlockRequest, BlockSource,
         BlockSourceHost, BlockTarget, BlockTargetHost, DiskExtent, REQUESTS_MAX,
@@ -138,12 +139,15 @@ pub(super) fn turn_target(target: &mut BlockTarget<SimulatedHost>) {
             VolumeInput::Frame(VolumeFrame::ToTarget(message, payload)) => {
                 target.take(message, &payload)
             }
-            VolumeInput::Disconnected { reason } => Err(reason),
+            VolumeInput::Disconnected { reason } => Err(ReplicationError::Connection {
+                advice: reason,
+                kind: std::io::ErrorKind::ConnectionReset,
+            }),
             _ => Ok(()),
         };
         if let Err(reason) = taken {
             TargetLink::disconnect(&mut target.host, target.now);
-            target.input(TargetInput::Disconnected { reason });
+            target.input(TargetInput::Disconnected { reason: reason.to_string() });
         }
         target.report_applied();
     }
@@ -151,7 +155,7 @@ pub(super) fn turn_target(target: &mut BlockTarget<SimulatedHost>) {
 }
 
 impl SourceLink for SimulatedHost {
-    fn listen(&mut self) -> Result<(), String> {
+    fn listen(&mut self) -> Result<(), ReplicationError> {
         Ok(())
     }
 
@@ -204,7 +208,7 @@ impl BlockSourceHost for SimulatedHost {
 }
 
 impl TargetLink for SimulatedHost {
-    fn connect(&mut self, _: Instant) -> Result<(), String> {
+    fn connect(&mut self, _: Instant) -> Result<(), ReplicationError> {
         self.is_connected = false;
         self.arrived.clear();
         self.actions.push(VolumeAction::Connect { peer: self.peer });

@@ -1,7 +1,7 @@
 //! Does the jobs of a block volume on the simulated disk.
 //!
 //! The data begin at block 0, and the label lies behind them. The write-intent log begins at
-//! [`MARK_LOG`], with one block for each region and one for the whole disk; anything but zeros,
+//! [`INTENT_LOG`], with one block for each region and one for the whole disk; anything but zeros,
 //! torn or rotten included, means dirty. The note of the label lies behind that.
 
 use std::{collections::BTreeSet, ops::Range};
@@ -10,7 +10,7 @@ use havre_core::{
     effect::{Outcome, VolumeRequest},
     ids::OpId,
     machine::Out,
-    replication::intent::MarkId,
+    replication::intent::DirtyRegionId,
     rng::Rng,
 };
 use havre_replication::blocks::{
@@ -26,22 +26,26 @@ use super::{
 use crate::disk::{Block, DiskArea, DiskDone, DiskError, DiskOp};
 
 /// First block of the write-intent log.
-pub const MARK_LOG: u64 = 1 << 32;
+pub const INTENT_LOG: u64 = 1 << 32;
 
 /// What a role knows of the disk without waiting for it.
 #[derive(Debug, Clone)]
 pub(super) struct OpenDisk {
     geometry: BlockGeometry,
     size: u64,
-    pub(super) marks: BTreeSet<MarkId>,
+    pub(super) dirty_regions: BTreeSet<DirtyRegionId>,
 }
 
 impl OpenDisk {
     /// A job begins.
     pub(super) fn note(&mut self, work: &DiskWork) {
         match work {
-            DiskWork::Mark(marks) | DiskWork::MarkFirst(marks) => self.marks.extend(marks),
-            DiskWork::Unmark(marks) => self.marks.retain(|mark| !marks.contains(mark)),
+            DiskWork::Mark(dirty_regions) | DiskWork::LogIntentFirst(dirty_regions) => {
+                self.dirty_regions.extend(dirty_regions)
+            }
+            DiskWork::Unmark(dirty_regions) => {
+                self.dirty_regions.retain(|dirty_region| !dirty_regions.contains(dirty_region))
+            }
             _ => {}
         }
     }
@@ -60,8 +64,8 @@ impl BlockDisks for OpenDisk {
         false
     }
 
-    fn marks(&self) -> Vec<MarkId> {
-        self.marks.iter().copied().collect()
+    fn dirty_regions(&self) -> Vec<DirtyRegionId> {
+        self.dirty_regions.iter().copied().collect()
     }
 }
 
@@ -107,7 +111,7 @@ impl SimulatedImage {
         };
         let size = config.blocks() * Block::BYTES as u64;
         Self {
-            disk: OpenDisk { geometry, size, marks: BTreeSet::new() },
+            disk: OpenDisk { geometry, size, dirty_regions: BTreeSet::new() },
             distrusts_cache: false,
             scripts: DiskScripts::default(),
             running_jobs: 0,
@@ -141,8 +145,12 @@ impl SimulatedImage {
                 vec![blocks_of(*extent).map(|at| DiskOp::Write(at, Block::default())).collect()]
             }
             DiskWork::Flush { .. } | DiskWork::FlushAll => vec![vec![DiskOp::Flush]],
-            DiskWork::Mark(marks) | DiskWork::MarkFirst(marks) => self.marking(marks),
-            DiskWork::Unmark(marks) => vec![self.log_writes(marks, Block::default())],
+            DiskWork::Mark(dirty_regions) | DiskWork::LogIntentFirst(dirty_regions) => {
+                self.marking(dirty_regions)
+            }
+            DiskWork::Unmark(dirty_regions) => {
+                vec![self.log_writes(dirty_regions, Block::default())]
+            }
             DiskWork::RenewLabels | DiskWork::RenewLabelsFirst => self.labels.renewal(),
             DiskWork::Hold(_) | DiskWork::CheckLabels => Vec::new(),
         };
@@ -150,13 +158,17 @@ impl SimulatedImage {
         self.scripts.begin(ImageTask::Job(job), script);
     }
 
-    pub(super) fn marking(&self, marks: &[MarkId]) -> DiskScript {
-        vec![self.log_writes(marks, Block::whole(1)), vec![DiskOp::Flush]]
+    pub(super) fn marking(&self, dirty_regions: &[DirtyRegionId]) -> DiskScript {
+        vec![self.log_writes(dirty_regions, Block::whole(1)), vec![DiskOp::Flush]]
     }
 
-    fn log_writes(&self, marks: &[MarkId], content: Block) -> Vec<DiskOp> {
-        let place = |mark: &MarkId| MARK_LOG + mark.0.min(self.disk.regions(0));
-        marks.iter().map(|mark| DiskOp::Write(place(mark), content)).collect()
+    fn log_writes(&self, dirty_regions: &[DirtyRegionId], content: Block) -> Vec<DiskOp> {
+        let place =
+            |dirty_region: &DirtyRegionId| INTENT_LOG + dirty_region.0.min(self.disk.regions(0));
+        dirty_regions
+            .iter()
+            .map(|dirty_region| DiskOp::Write(place(dirty_region), content))
+            .collect()
     }
 
     pub(super) fn disk_done(&mut self, id: u64, done: DiskDone) {

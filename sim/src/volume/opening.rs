@@ -5,7 +5,7 @@ use havre_core::{
     effect::{Outcome, VolumeRequest},
     generation::Origin,
     replication::{
-        intent::MarkId,
+        intent::DirtyRegionId,
         label::{CopyIdentity, CopyLabel, FoundLabel, NotedLabel, standing},
     },
     rng::Rng,
@@ -13,7 +13,7 @@ use havre_core::{
 use havre_replication::blocks::{BlockDisks as _, DiskJob};
 
 use super::{
-    MARK_LOG, VolumeConfig,
+    INTENT_LOG, VolumeConfig,
     image::{ImageReport, ImageTask, OpenDisk, SimulatedImage},
     scripts::DiskScript,
 };
@@ -34,7 +34,7 @@ pub(super) struct SimulatedLabels {
 
 impl SimulatedLabels {
     pub(super) fn new(config: &VolumeConfig, rng: Rng) -> Self {
-        let places = config.labels.then_some([config.blocks(), MARK_LOG + config.regions + 1]);
+        let places = config.labels.then_some([config.blocks(), INTENT_LOG + config.regions + 1]);
         Self { places, label: 0, note: 0, rng }
     }
 
@@ -95,7 +95,7 @@ impl SimulatedImage {
             return Some(ImageReport::Left(Outcome::Done));
         } else {
             opening.stage = OpeningStage::Reading;
-            let log = MARK_LOG..=MARK_LOG + self.disk.regions(0);
+            let log = INTENT_LOG..=INTENT_LOG + self.disk.regions(0);
             let reads = log.chain(self.labels.places.into_iter().flatten()).map(DiskOp::Read);
             self.scripts.begin(ImageTask::Opening, vec![reads.collect()]);
         }
@@ -139,9 +139,10 @@ impl SimulatedImage {
     /// Returns what makes the dirty regions durable, or how the command ends.
     fn take_log(&mut self, opening: &mut Opening, blocks: &[Block]) -> Result<DiskScript, Outcome> {
         let (log, labels) = blocks.split_at(self.disk.regions(0) as usize + 1);
-        let marks = (0..self.disk.regions(0)).map(MarkId).chain([MarkId::EVERYTHING]);
-        let dirty = marks.zip(log).filter(|(_, block)| **block != Block::default());
-        opening.disk.marks = dirty.map(|(mark, _)| mark).collect();
+        let dirty_regions =
+            (0..self.disk.regions(0)).map(DirtyRegionId).chain([DirtyRegionId::EVERYTHING]);
+        let dirty = dirty_regions.zip(log).filter(|(_, block)| **block != Block::default());
+        opening.disk.dirty_regions = dirty.map(|(dirty_region, _)| dirty_region).collect();
         if let [label, note] = labels {
             (self.labels.label, self.labels.note) = (label.0[0], note.0[0]);
         }
@@ -159,9 +160,10 @@ impl SimulatedImage {
             _ => is_foreign,
         };
         // After a failed flush, the system may hold a page clean without having written it.
-        let mut written = if self.distrusts_cache { opening.disk.marks() } else { Vec::new() };
-        written.extend(is_unknown.then_some(MarkId::EVERYTHING));
-        opening.disk.marks.extend(&written);
+        let mut written =
+            if self.distrusts_cache { opening.disk.dirty_regions() } else { Vec::new() };
+        written.extend(is_unknown.then_some(DirtyRegionId::EVERYTHING));
+        opening.disk.dirty_regions.extend(&written);
         opening.stage = OpeningStage::Marking;
         Ok(self.marking(&written))
     }

@@ -78,9 +78,9 @@ fn calm(world: &mut VolumePair) {
     if world.violations.is_empty() {
         world.check_equal();
     }
-    if world.violations.is_empty() && world.marks() > 0 {
-        let marks = world.marks();
-        world.violations.push(format!("{marks} marks are left in an idle pair"));
+    if world.violations.is_empty() && world.dirty_regions() > 0 {
+        let dirty_regions = world.dirty_regions();
+        world.violations.push(format!("{dirty_regions} marks are left in an idle pair"));
     }
 }
 
@@ -116,7 +116,10 @@ fn a_resynchronisation_after_a_power_cut_copies_marked_regions_only() {
     }
     world.barrier();
     world.run_for(45_000_000);
-    assert!(world.is_whole() && world.marks() == 0, "marks are cleared when the pair is idle");
+    assert!(
+        world.is_whole() && world.dirty_regions() == 0,
+        "marks are cleared when the pair is idle"
+    );
     world.write(0, true);
     world.run_for(1_000_000);
     world.kill(1, true);
@@ -209,12 +212,12 @@ fn assert_found(bug: Mutant, contract: BarrierAcknowledgement) {
 
 #[test]
 fn a_change_applied_before_its_mark_is_durable_is_found() {
-    assert_found(Mutant::MarkNotAwaited, BarrierAcknowledgement::Received);
+    assert_found(Mutant::IntentNotAwaited, BarrierAcknowledgement::Received);
 }
 
 #[test]
-fn marks_cleared_early_are_found() {
-    assert_found(Mutant::ClearMarksEarly, BarrierAcknowledgement::Received);
+fn dirty_regions_cleared_early_are_found() {
+    assert_found(Mutant::ClearDirtyRegionsEarly, BarrierAcknowledgement::Received);
 }
 
 #[test]
@@ -224,12 +227,12 @@ fn a_barrier_completed_before_receipt_is_found() {
 
 #[test]
 fn a_target_enlisted_before_the_final_pass_is_found() {
-    assert_found(Mutant::EnlistBeforeFinalPass, BarrierAcknowledgement::Received);
+    assert_found(Mutant::InSyncBeforeFinalPass, BarrierAcknowledgement::Received);
 }
 
 #[test]
 fn a_barrier_completed_while_orphaned_is_found() {
-    assert_found(Mutant::CompleteBarrierWhileOrphaned, BarrierAcknowledgement::Received);
+    assert_found(Mutant::CompleteBarrierWhilePeerLost, BarrierAcknowledgement::Received);
 }
 
 #[test]
@@ -304,5 +307,5 @@ fn a_fence_that_is_ignored_is_found() {
 
 #[test]
 fn ignoring_the_marks_of_the_target_is_found() {
-    assert_found(Mutant::TargetMarksIgnored, BarrierAcknowledgement::Received);
+    assert_found(Mutant::TargetDirtyRegionsIgnored, BarrierAcknowledgement::Received);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use havre_core::{
     config::module::RfsConfig,
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
     ids::{ModuleId, NodeId, OpId},
     replication::{source::SourceMode, target::TargetState},
 };
@@ -117,7 +117,7 @@ pub enum VolumeAction {
         outcome: Outcome,
     },
     /// Tell the control loop.
-    News(VolumeNews),
+    Event(VolumeEvent),
 }
 
 /// The role that a volume has now.

@@ -7,27 +7,35 @@ use anyhow::{Context, Result};
 use super::SourceFile;
 
 /// Each crate, and the crates of this workspace it may use.
-const CRATES: [(&str, &[&str]); 10] = [
-    ("core", &["havre-core"]),
-    ("replication", &["havre-core"]),
-    ("runtime", &["havre-core", "havre-replication"]),
-    ("sim", &["havre-core", "havre-replication", "havre-runtime"]),
-    ("console", &["havre-core", "havre-runtime"]),
-    (
-        "runtime-linux",
-        &[
-            "havre-core",
-            "havre-replication",
-            "havre-runtime",
-            "havre-console",
-            "havre-sim",
-            "havre-ebpf",
-        ],
-    ),
-    ("runtime-windows", &["havre-core", "havre-runtime", "havre-console"]),
-    ("ebpf", &[]),
-    ("harness", &[]),
-    ("xtask", &["havre-core", "havre-runtime", "havre-console"]),
+const CRATES: [(&str, &str); 12] = [
+    ("core", ""),
+    ("replication", "core"),
+    ("runtime", "core replication"),
+    ("sim", "core replication runtime"),
+    ("console", "core runtime"),
+    ("runtime-linux", "core replication runtime console ebpf"),
+    ("runtime-windows", "core runtime console"),
+    ("lab", "core runtime linux ebpf sim"),
+    // The system tests of `lab` are declared in `cli`, and need `replication`, `ebpf` and `sim`.
+    ("cli", "core runtime console linux windows lab replication ebpf sim"),
+    ("ebpf", ""),
+    ("harness", ""),
+    ("xtask", "core console cli"),
+];
+
+/// The modules of the console in layers, lowest first. A module uses only those of lower layers.
+const CONSOLE_LAYERS: [&str; 11] = [
+    "words shared machine",
+    "cluster_status",
+    "context",
+    "visit",
+    "routes",
+    "page exchange watcher commands",
+    "access card history quarantine servers verification",
+    "alarms application live settings",
+    "choice metrics",
+    "overview setup",
+    "service lib",
 ];
 
 /// Parts of core: they use types, and never each other.
@@ -46,14 +54,18 @@ pub(super) fn between_crates(files: &[SourceFile]) -> Result<Vec<String>> {
         };
         let manifest: toml::Table =
             file.text.parse().with_context(|| format!("cannot read {}", file.path))?;
-        for section in ["dependencies", "dev-dependencies", "build-dependencies"] {
-            let Some(table) = manifest.get(section).and_then(toml::Value::as_table) else {
+        let targets = manifest.get("target").and_then(toml::Value::as_table);
+        let targets =
+            targets.into_iter().flat_map(|all| all.values().filter_map(toml::Value::as_table));
+        for (section, table) in targets.chain([&manifest]).flatten() {
+            let Some(table) = table.as_table().filter(|_| section.ends_with("dependencies")) else {
                 continue;
             };
             for used in table.keys().filter(|used| used.starts_with("havre-")) {
                 let for_tests = section == "dev-dependencies"
                     && (*used == format!("havre-{name}") || used == "havre-harness");
-                if !for_tests && !allowed.contains(&used.as_str()) {
+                if !for_tests && !allowed.split(' ').any(|known| *used == format!("havre-{known}"))
+                {
                     findings.push(format!(
                         "{}: {name} must not use {used} (arrows: ARCHITECTURE.md)",
                         file.path
@@ -95,6 +107,24 @@ pub(super) fn inside_core(file: &SourceFile) -> Vec<String> {
         }
     }
     findings
+}
+
+/// Uses inside the console that do not go to a lower layer.
+pub(super) fn inside_console(file: &SourceFile) -> Vec<String> {
+    let inner = file.path.strip_prefix("console/src/").filter(|inner| !inner.contains("tests"));
+    let Some(module) = inner.and_then(|inner| inner.split(['/', '.']).next()) else {
+        return Vec::new();
+    };
+    let layer =
+        |name: &str| CONSOLE_LAYERS.iter().position(|layer| layer.split(' ').any(|it| it == name));
+    let Some(own) = layer(module) else {
+        return vec![format!("{}: {module} is in no layer (add it to CONSOLE_LAYERS)", file.path)];
+    };
+    let code: Vec<&str> = file.text.lines().filter(|line| !line.trim().starts_with("//")).collect();
+    let code = code.join("\n");
+    let upwards =
+        uses(&code).into_iter().filter(|used| *used != module && layer(used) >= Some(own));
+    upwards.map(|used| format!("{}: uses crate::{used} (arrows go down)", file.path)).collect()
 }
 
 /// Modules behind `crate::` in the text before its inline tests.
@@ -159,6 +189,17 @@ mod tests {
         assert_eq!(core("effect.rs", "fn f(x: crate::replication::sender::S) {}").len(), 1);
         assert_eq!(core("module.rs", "use crate::node::Node;").len(), 1);
         assert!(core("quorum/tests.rs", "use crate::membership::View;").is_empty());
+    }
+
+    #[test]
+    fn a_module_of_the_console_uses_only_lower_layers() {
+        let count = |path: &str, text: &str| {
+            inside_console(&SourceFile { path: format!("console/src/{path}"), text: text.into() })
+                .len()
+        };
+        assert_eq!(count("access/guard.rs", "use crate::{access::hosts, page};"), 0);
+        assert_eq!(count("page.rs", "use crate::{access, visit::Visit};"), 1);
+        assert_eq!(count("new.rs", ""), 1);
     }
 
     #[test]

@@ -57,12 +57,12 @@ mod tests {
 
     #[test]
     fn each_way_to_skip_silently_is_found() {
-        let guard = "fn a() {\n    if !root() {\n        return;\n    }\n}\n";
-        assert_eq!(count(&format!("#[test]\n{guard}")), 1);
+        let watchdog = "fn a() {\n    if !root() {\n        return;\n    }\n}\n";
+        assert_eq!(count(&format!("#[test]\n{watchdog}")), 1);
         assert_eq!(count("#[test]\nfn a() {\n    let Some(b) = c() else { return };\n}\n"), 1);
         assert_eq!(count(&format!("fn a() {{\n    eprintln!({:?});\n}}\n", "skipped: no b")), 1);
         assert_eq!(count("#[test]\n#[ignore]\nfn a() {}\n"), 1);
-        assert_eq!(count(&format!("#[test]\nfn b() {{\n}}\n{guard}")), 0, "a helper may return");
-        assert_eq!(count(&format!("#[test]\n#[ignore = \"not a test\"]\n{guard}")), 0);
+        assert_eq!(count(&format!("#[test]\nfn b() {{\n}}\n{watchdog}")), 0, "a helper may return");
+        assert_eq!(count(&format!("#[test]\n#[ignore = \"not a test\"]\n{watchdog}")), 0);
     }
 }

@@ -82,6 +82,26 @@ fn long_functions(file: &SourceFile) -> Vec<String> {
     findings
 }
 
+/// Results whose error is a plain `String`. Only the laboratory and tests may have them.
+pub(super) fn string_errors(file: &SourceFile) -> Vec<String> {
+    if !is_rust(file) || is_test(file) || file.path.starts_with("lab/") {
+        return Vec::new();
+    }
+    let code = file.text.lines().take(lines_without_tests(&file.text)).enumerate();
+    let is_untyped = |line: &str| {
+        let result = line.split_once("Result<").map_or("", |(_, rest)| rest);
+        let mut depth = 1;
+        let end = result.find(|c| {
+            depth += i32::from(c == '<') - i32::from(c == '>');
+            depth == 0
+        });
+        end.is_some_and(|end| result[..end].ends_with(", String"))
+    };
+    let finding =
+        |(index, _)| format!("{}:{}: an error as text (give it a type)", file.path, index + 1);
+    code.filter(|(_, line)| is_untyped(line)).map(finding).collect()
+}
+
 /// Source files without a `//!` header.
 pub(super) fn header(file: &SourceFile) -> Option<String> {
     let first = file.text.lines().find(|line| !line.trim().is_empty());
@@ -148,6 +168,14 @@ mod tests {
         let found = ["a.rs:2: a function of 71 lines, at most 70"];
         assert_eq!(size(&file("a.rs", &function(71))), found);
         assert!(size(&file("a.rs", &format!("fn f() {{}}\n{}", "\n".repeat(80)))).is_empty());
+    }
+
+    #[test]
+    fn an_error_needs_a_type_outside_the_laboratory() {
+        let untyped = "fn f() -> Result<Vec<u8>, String> {}";
+        assert_eq!(string_errors(&file("core/src/a.rs", untyped)).len(), 1);
+        assert!(string_errors(&file("lab/src/a.rs", untyped)).is_empty());
+        assert!(string_errors(&file("core/src/a.rs", "-> Result<Map<u8, String>>")).is_empty());
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl OwnApplication {
                 "farm" => Ok(true),
                 _ => Err("answer mirror or farm"),
             };
-            self.farm = Dialogue::Asking.until(("Mirror or farm", "--farm"), "mirror", is_farm)?;
+            self.farm = Dialogue::Asking.until("Mirror or farm", "--farm", "mirror", is_farm)?;
         }
         while cfg!(windows) && self.services.is_empty() {
             several(&mut self.services, "Service of Windows", service)?;
@@ -130,7 +130,7 @@ impl OwnApplication {
 }
 
 fn needed<T>(question: &str, read: impl Fn(&str) -> Answer<T>) -> Result<T> {
-    Dialogue::Asking.until((question, ""), "", read)
+    Dialogue::Asking.until(question, "", "", read)
 }
 
 fn perhaps<T>(question: &str, read: Reader<T>) -> Result<Option<T>> {

@@ -27,7 +27,7 @@ const AUTHORITY_YEARS: i32 = 20;
 const CERTIFICATE_DAYS: u64 = 800;
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct ConsoleAuthority {
+pub(crate) struct ConsoleCa {
     /// Grows when people ask for a new authority; counts before the age.
     pub(super) generation: u32,
     pub(super) made_ms: u64,
@@ -37,7 +37,7 @@ pub(crate) struct ConsoleAuthority {
     pub(crate) files: CertificateFiles,
 }
 
-impl ConsoleAuthority {
+impl ConsoleCa {
     pub(super) fn create(hosts: BTreeSet<String>, now_ms: u64) -> Result<Self, AccessError> {
         Self::with_key(&KeyPair::generate()?, hosts, now_ms)
     }

@@ -18,7 +18,7 @@ fn set(hosts: &[&str]) -> BTreeSet<String> {
     hosts.iter().map(|host| (*host).to_owned()).collect()
 }
 
-fn is_trusted(authority: &ConsoleAuthority, shown: &ShownCertificate) -> Result<bool> {
+fn is_trusted(authority: &ConsoleCa, shown: &ShownCertificate) -> Result<bool> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.files.chain.as_bytes())?)?;
     let kinds = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
@@ -28,7 +28,7 @@ fn is_trusted(authority: &ConsoleAuthority, shown: &ShownCertificate) -> Result<
 
 #[test]
 fn the_authority_neither_does_nor_can_vouch_for_other_sites() -> Result<()> {
-    let authority = ConsoleAuthority::create(set(&["app", "192.0.2.1"]), now_ms())?;
+    let authority = ConsoleCa::create(set(&["app", "192.0.2.1"]), now_ms())?;
     for other in ["bank.example", "bank.app", "192.0.2.3", "2001:db8::1"] {
         let hosts = set(&["app", other]);
         let issued = ShownCertificate::of(&authority.issue(&hosts, now_ms())?)?;
@@ -42,7 +42,7 @@ fn the_authority_neither_does_nor_can_vouch_for_other_sites() -> Result<()> {
 #[test]
 fn a_certificate_is_replaced_before_its_end_and_after_a_wrong_clock() -> Result<()> {
     let (hosts, now) = (set(&["app"]), now_ms());
-    let authority = ConsoleAuthority::create(hosts.clone(), now)?;
+    let authority = ConsoleCa::create(hosts.clone(), now)?;
     for (made, will_do) in [(-700, true), (-750, false), (30, false)] {
         let files = authority.issue(&hosts, now.saturating_add_signed(made * DAY_MS as i64))?;
         assert_eq!(ShownCertificate::of(&files)?.will_do(&authority, &hosts, now), will_do);
@@ -54,10 +54,10 @@ fn a_certificate_is_replaced_before_its_end_and_after_a_wrong_clock() -> Result<
 async fn a_replaced_node_leaves_the_authority_in_force_and_new_keys_retire_it() -> Result<()> {
     let (dir, own) = (tempfile::tempdir()?, member()?);
     let shared = SharedSettings::open(dir.path(), &own)?;
-    let in_force = |own| ConsoleAuthority::in_force(own, &shared).map(|one| one.name);
+    let in_force = |own| ConsoleCa::in_force(own, &shared).map(|one| one.name);
     let mut names = Vec::new();
     for clock in [now_ms(), now_ms() + DAY_MS, 0] {
-        let authority = ConsoleAuthority::create(set(&["app"]), clock)?;
+        let authority = ConsoleCa::create(set(&["app"]), clock)?;
         authority.share(&own, &shared).await?;
         names.push(authority.name);
         assert_eq!(in_force(&own).as_ref(), names.first());
@@ -76,9 +76,9 @@ async fn the_certificate_of_the_set_up_stays_and_can_be_trusted() -> Result<()> 
     unjoined(dir.path(), &addresses).await?;
     let own = member()?;
     let shared = SharedSettings::open(dir.path(), &own)?;
-    ConsoleAuthority::create(set(&["srv-b"]), now_ms())?.share(&own, &shared).await?;
+    ConsoleCa::create(set(&["srv-b"]), now_ms())?.share(&own, &shared).await?;
     adopt(dir.path(), &own, &shared).await?;
-    let authority = ConsoleAuthority::in_force(&own, &shared).expect("adopted");
+    let authority = ConsoleCa::in_force(&own, &shared).expect("adopted");
     assert!(first.will_do(&authority, &addresses.into(), now_ms()));
     assert!(is_trusted(&authority, &first)? && authority.hosts.contains("192.0.2.2"));
     Ok(())

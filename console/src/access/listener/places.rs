@@ -15,7 +15,7 @@ use havre_runtime::network::transport::visitors::network;
 
 use crate::access::held;
 
-const STRANGERS: Limits = Limits { in_all: 160, per_address: 112, pause_ms: 250 };
+const OUTSIDERS: Limits = Limits { in_all: 160, per_address: 112, pause_ms: 250 };
 /// An open page has two connections.
 const KNOWN: Limits = Limits { in_all: 320, per_address: 256, pause_ms: 50 };
 /// Pauses that a connection may owe before it must wait.
@@ -30,7 +30,7 @@ struct Limits {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionStanding {
-    Stranger,
+    OutOfBandWriter,
     /// A stranger whose password is being checked, which takes a while.
     SigningIn,
     /// It has carried a session or a right password.
@@ -52,7 +52,8 @@ pub(crate) struct ConnectionPlace {
 
 impl ConnectionPlace {
     pub(super) fn new(address: IpAddr) -> Self {
-        let conduct = Conduct { standing: ConnectionStanding::Stranger, rested: Instant::now() };
+        let conduct =
+            Conduct { standing: ConnectionStanding::OutOfBandWriter, rested: Instant::now() };
         Self { address: address.to_canonical(), conduct: Arc::new(Mutex::new(conduct)) }
     }
 
@@ -64,12 +65,12 @@ impl ConnectionPlace {
     pub(super) fn answered(&self) {
         let mut conduct = held(&self.conduct);
         if conduct.standing == ConnectionStanding::SigningIn {
-            conduct.standing = ConnectionStanding::Stranger;
+            conduct.standing = ConnectionStanding::OutOfBandWriter;
         }
     }
 
     pub(super) async fn await_turn(&self) {
-        let limits = if self.is_known() { KNOWN } else { STRANGERS };
+        let limits = if self.is_known() { KNOWN } else { OUTSIDERS };
         let owed = {
             let (mut conduct, now) = (held(&self.conduct), Instant::now());
             conduct.rested = conduct.rested.max(now) + Duration::from_millis(limits.pause_ms);
@@ -91,9 +92,9 @@ impl ConnectionPlace {
 
 /// Index of a connection that is one too many; `present` is in the order of arrival.
 pub(super) fn must_go<'a>(present: impl Iterator<Item = &'a ConnectionPlace>) -> Option<usize> {
-    let (known, strangers): (Vec<_>, Vec<_>) =
+    let (known, outsiders): (Vec<_>, Vec<_>) =
         present.enumerate().partition(|(_, place)| place.is_known());
-    beyond(&strangers, &STRANGERS).or_else(|| beyond(&known, &KNOWN))
+    beyond(&outsiders, &OUTSIDERS).or_else(|| beyond(&known, &KNOWN))
 }
 
 fn beyond(places: &[(usize, &ConnectionPlace)], limits: &Limits) -> Option<usize> {
@@ -118,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_flood_displaces_neither_other_addresses_nor_people_at_its_own() {
-        let present = [places(1, 1), places(2, STRANGERS.per_address + 2)].concat();
+        let present = [places(1, 1), places(2, OUTSIDERS.per_address + 2)].concat();
         present[1].raise(ConnectionStanding::Known);
         present[2].raise(ConnectionStanding::SigningIn);
         assert_eq!(must_go(present.iter()), Some(3));
@@ -129,7 +130,7 @@ mod tests {
 
     #[test]
     fn in_a_crowd_the_address_with_most_connections_gives_way() {
-        let half = STRANGERS.in_all / 2;
+        let half = OUTSIDERS.in_all / 2;
         let present = [places(1, 1), places(2, half - 1), places(3, half + 1)].concat();
         assert_eq!(must_go(present.iter()), Some(half));
     }

@@ -18,7 +18,7 @@ use crate::{
     },
     page::{
         self, Screen,
-        answer::{FormResult, not_found},
+        answer::{FormRefusal, FormResult, not_found},
         parts::command,
     },
     routes::RouteTable,
@@ -53,8 +53,8 @@ struct OwnPassword {
 }
 
 impl NewPassword {
-    fn confirmed(self, l: Language) -> Result<String, String> {
-        if self.password == self.again { Ok(self.password) } else { Err(words::differ(l)) }
+    fn confirmed(self, l: Language) -> Result<String, FormRefusal> {
+        if self.password == self.again { Ok(self.password) } else { Err(words::differ(l).into()) }
     }
 }
 

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use super::words;
 use crate::{
+    context::Console,
     page::parts::{Tone, moment, note},
     routes::RouteTable,
-    service::Console,
     visit::{AccountRole, Visit},
 };
 
@@ -45,7 +45,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 async fn of_node<'a>(console: &Console, node: &'a str, count: usize) -> Option<Vec<Deed<'a>>> {
-    let ahead_ms = console.picture().node(node)?.current()?.clock_offset_ms.unwrap_or(0);
+    let ahead_ms = console.cluster_status().node(node)?.current()?.clock_offset_ms.unwrap_or(0);
     let reply = timeout(ANSWER_TIMEOUT, console.client(node).commands(count)).await.ok()?.ok()?;
     let deeds = reply.entries.iter().map(|entry| {
         let ms = ms_of_stamp(&entry.time).unwrap_or(0).saturating_sub_signed(ahead_ms);

@@ -24,7 +24,8 @@ pub(crate) enum IncidentCause {
     /// Its daemon began anew before anybody had missed it.
     Restarted,
     /// `person` is absent if the command log names none, as for a boot or a shutdown.
-    Ordered {
+    #[serde(rename = "ordered")]
+    Commanded {
         action: ModuleAction,
         person: Option<String>,
     },
@@ -35,25 +36,26 @@ pub(crate) enum IncidentCause {
     },
     /// It ceased to run the application, and no log at hand says why.
     Ceased,
-    RightLost,
+    #[serde(rename = "right_lost")]
+    LeaseLost,
     ReplicationLost,
     SplitBrain,
 }
 
 impl IncidentCause {
     pub(crate) fn is_failure(&self) -> bool {
-        !matches!(self, Self::Ordered { .. })
+        !matches!(self, Self::Commanded { .. })
     }
 
     /// Whether it often is only the first sign of another cause.
     pub(super) fn is_symptom(&self) -> bool {
-        matches!(self, Self::Ceased | Self::RightLost | Self::ReplicationLost) || self.is_repair()
+        matches!(self, Self::Ceased | Self::LeaseLost | Self::ReplicationLost) || self.is_repair()
     }
 
     /// Whether it brings a node back.
     pub(super) fn is_repair(&self) -> bool {
         use ModuleAction::{Prim, Second, Start, Undrain, Wakeup};
-        matches!(self, Self::Ordered { action: Start | Prim | Second | Wakeup | Undrain, .. })
+        matches!(self, Self::Commanded { action: Start | Prim | Second | Wakeup | Undrain, .. })
     }
 }
 
@@ -70,7 +72,7 @@ pub(in crate::history) fn of(
     };
     Some(match by {
         Actor::Administrator => {
-            IncidentCause::Ordered { action, person: person(evidence, event, action) }
+            IncidentCause::Commanded { action, person: person(evidence, event, action) }
         }
         Actor::Detected(cause) | Actor::MaxLoop(cause) => {
             let what = Some(cause.resources.join(", ")).filter(|what| !what.is_empty());
@@ -80,9 +82,9 @@ pub(in crate::history) fn of(
             IncidentCause::Found { action, what: rule.clone() }
         }
         Actor::Boot | Actor::DefaultPrimary | Actor::Retry | Actor::Rule(_) => {
-            IncidentCause::Ordered { action, person: None }
+            IncidentCause::Commanded { action, person: None }
         }
-        Actor::Fencing => IncidentCause::RightLost,
+        Actor::Fencing => IncidentCause::LeaseLost,
         Actor::NoHeartbeat
         | Actor::RemoteStop
         | Actor::FailoverOff

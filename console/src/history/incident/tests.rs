@@ -73,7 +73,7 @@ impl Logs {
         self.log(second, node, EventKind::RemoteChanged { to: None })
     }
 
-    fn order(mut self, second: u64, node: usize, action: ModuleAction) -> Self {
+    fn command(mut self, second: u64, node: usize, action: ModuleAction) -> Self {
         for (module, person) in [("db2", "adam"), ("db", "anna")] {
             let text = format!("{action:?} -m {module} | {person}, from ::1 | accepted");
             let entry = Arc::new(LogEntry::of_script(&text.to_lowercase()));
@@ -101,7 +101,7 @@ impl Logs {
 #[test]
 fn a_death_counts_from_the_last_heartbeat_and_ends_with_the_return() {
     let logs = Logs::pair().misses(103, B).state(104, B, ALONE).boots(900, A);
-    let logs = logs.order(901, A, ModuleAction::Start).state(909, A, SECOND).state(910, B, PRIM);
+    let logs = logs.command(901, A, ModuleAction::Start).state(909, A, SECOND).state(910, B, PRIM);
     let all = logs
         .tell(&["a failed; b took over. Users waited about 4 s. No acknowledged change was lost."]);
     assert_eq!((all[0].began_ms, all[0].ended_ms), (100_000, Some(910_000)));
@@ -111,7 +111,7 @@ fn a_death_counts_from_the_last_heartbeat_and_ends_with_the_return() {
 fn without_the_silent_nodes_log_only_the_witness_proves_that_nothing_was_lost() {
     let taken = |epoch| {
         let logs = Logs::pair().without(A).misses(103, B);
-        logs.log(103, B, EventKind::RightObtained { epoch }).state(104, B, ALONE)
+        logs.log(103, B, EventKind::LeaseObtained { epoch }).state(104, B, ALONE)
     };
     let head = "a fell silent; b took over. Users waited about 4 s.";
     taken(Some(Epoch(2))).tell(&[&format!("{head} No acknowledged change was lost.")]);
@@ -120,9 +120,9 @@ fn without_the_silent_nodes_log_only_the_witness_proves_that_nothing_was_lost() 
 
 #[test]
 fn a_forced_start_on_an_old_copy_is_not_called_lossless() {
-    let logs = Logs::pair().misses(53, A).state(53, A, ALONE).order(200, A, ModuleAction::Stop);
-    let logs = logs.state(200, A, STOP).boots(220, B).order(229, B, ModuleAction::Prim);
-    let logs = logs.log(229, B, EventKind::RightObtained { epoch: Some(Epoch(3)) });
+    let logs = Logs::pair().misses(53, A).state(53, A, ALONE).command(200, A, ModuleAction::Stop);
+    let logs = logs.state(200, A, STOP).boots(220, B).command(229, B, ModuleAction::Prim);
+    let logs = logs.log(229, B, EventKind::LeaseObtained { epoch: Some(Epoch(3)) });
     logs.state(230, B, ALONE).tell(&[
         "b failed. The application kept running.",
         "Stop on a, ordered by anna; b took over. Users waited 30 s. The logs do not show whether \
@@ -132,9 +132,10 @@ fn a_forced_start_on_an_old_copy_is_not_called_lossless() {
 
 #[test]
 fn a_swap_and_a_stop_of_both_are_one_incident_each_and_name_the_person() {
-    let logs = Logs::pair().order(50, A, ModuleAction::Swap).state(50, A, BUSY).state(52, B, ALONE);
-    let logs = logs.state(53, A, SECOND).state(53, B, PRIM).order(54, A, ModuleAction::Stop);
-    let logs = logs.state(54, A, STOP).state(54, B, ALONE).order(55, B, ModuleAction::Stop);
+    let logs =
+        Logs::pair().command(50, A, ModuleAction::Swap).state(50, A, BUSY).state(52, B, ALONE);
+    let logs = logs.state(53, A, SECOND).state(53, B, PRIM).command(54, A, ModuleAction::Stop);
+    let logs = logs.state(54, A, STOP).state(54, B, ALONE).command(55, B, ModuleAction::Stop);
     logs.state(55, B, STOP).tell(&[
         "Move, ordered by anna; b took over. Users waited 2 s. No acknowledged change was lost.",
         "Stop on a, b, ordered by anna. The logs show no start of the application since.",
@@ -143,12 +144,14 @@ fn a_swap_and_a_stop_of_both_are_one_incident_each_and_name_the_person() {
 
 #[test]
 fn a_reboot_after_a_stop_is_no_failure_although_the_new_daemon_is_heard_first() {
-    let logs = Logs::pair().order(50, B, ModuleAction::Stop).state(50, B, STOP).state(50, A, ALONE);
+    let logs =
+        Logs::pair().command(50, B, ModuleAction::Stop).state(50, B, STOP).state(50, A, ALONE);
     let logs = logs.misses(55, A);
     let started =
         EventKind::StateChanged { from: BUSY, to: STOP, reason: StateReason::DaemonStarted };
     let logs = logs.log(90, A, EventKind::RemoteChanged { to: Some(BUSY) }).log(90, B, started);
-    let changes = |mark: &TimelineMark| mark.kind == MarkKind::Becomes(NodeActivity::Changes);
+    let changes =
+        |mark: &TimelineMark| mark.kind == DirtyRegionKind::Becomes(NodeActivity::Changes);
     assert!(!timeline::marks(&logs.0).iter().any(changes));
     logs.tell(&["Stop on b, ordered by anna. The application kept running."]);
 }
@@ -187,7 +190,8 @@ fn a_member_of_a_farm_has_failed_when_no_network_carries_it() {
 
 #[test]
 fn a_swap_that_seems_to_follow_the_stop_of_the_primary_is_still_its_cause() {
-    let logs = Logs::pair().state(50, A, BUSY).order(51, B, ModuleAction::Swap).state(52, B, ALONE);
+    let logs =
+        Logs::pair().state(50, A, BUSY).command(51, B, ModuleAction::Swap).state(52, B, ALONE);
     logs.tell(&[
         "Move, ordered by anna; b took over. Users waited 2 s. No acknowledged change was lost.",
     ]);
@@ -196,7 +200,7 @@ fn a_swap_that_seems_to_follow_the_stop_of_the_primary_is_still_its_cause() {
 #[test]
 fn the_death_of_the_last_node_is_an_incident_although_nobody_saw_it() {
     let logs = Logs::pair().misses(53, B).state(54, B, ALONE).boots(100, A);
-    let logs = logs.order(130, A, ModuleAction::Prim).state(131, A, ALONE).boots(200, B);
+    let logs = logs.command(130, A, ModuleAction::Prim).state(131, A, ALONE).boots(200, B);
     let all = cut(&logs.0, &timeline::marks(&logs.0));
     let [_, second] = &all[..] else { panic!("{all:?}") };
     assert_eq!(telling::headline(Language::En, second), "b failed; a took over");

@@ -7,6 +7,7 @@ use std::{net::IpAddr, path::Path};
 use futures_util::future::join_all;
 use havre_runtime::{
     api::NodeDescription,
+    events::time::now_ms,
     network::cluster::{self, ClusterMembership, NewCluster, bundle::WITNESS_NAME},
 };
 use tracing::warn;
@@ -18,8 +19,8 @@ use super::{
     words,
 };
 use crate::{
-    access::{self, accounts},
-    service::now_ms,
+    access,
+    access::accounts,
     setup::{SetupRefusal, SetupResult, blocking},
     shared::SharedSettings,
     visit::AccountRole,
@@ -36,14 +37,14 @@ pub struct InvitedMachine {
 }
 
 pub struct ClusterFounding<'a> {
-    pub(in crate::setup) state_dir: &'a Path,
+    pub state_dir: &'a Path,
     /// Of the console, on every machine.
-    pub(in crate::setup) port: u16,
-    pub(in crate::setup) language: Language,
-    pub(in crate::setup) servers: Vec<InvitedMachine>,
-    pub(in crate::setup) witness: Option<InvitedMachine>,
+    pub port: u16,
+    pub language: Language,
+    pub servers: Vec<InvitedMachine>,
+    pub witness: Option<InvitedMachine>,
     /// Name and password of the first account.
-    pub(in crate::setup) admin: (&'a str, &'a str),
+    pub admin: (&'a str, &'a str),
 }
 
 impl InvitedMachine {

@@ -9,21 +9,21 @@ use maud::{Markup, html};
 
 use super::SetupStep;
 use crate::{
+    cluster_status::{ClusterStatus, ModuleOverview, sentences},
     page::{
         self,
         parts::{Tone, banner, command, fact},
     },
-    picture::{ClusterPicture, ModulePicture, sentences},
     setup::{plan::virtual_addresses, words},
     visit::Visit,
     words::Language,
 };
 
 pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Markup {
-    let (l, picture) = (visit.language, visit.console.picture());
-    let content = match picture.module(&name) {
+    let (l, cluster_status) = (visit.language, visit.console.cluster_status());
+    let content = match cluster_status.module(&name) {
         Some(module) if module.verdict.protection == Protection::Protected => done(l, module),
-        Some(module) => under_way(l, &picture, module),
+        Some(module) => under_way(l, &cluster_status, module),
         // The picture may be a moment behind the order.
         None => banner(Tone::Off, &words::not_yet(l, &name), ""),
     };
@@ -31,9 +31,10 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Markup {
     SetupStep::Protected.page(&visit, Ok(region))
 }
 
-fn under_way(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> Markup {
-    let (name, said) = (&module.name, sentences::of(l, picture, module));
-    let copy = module.members.iter().find_map(|node| picture.status(node, name)?.resync.as_ref());
+fn under_way(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+    let (name, said) = (&module.name, sentences::of(l, cluster_status, module));
+    let copy =
+        module.members.iter().find_map(|node| cluster_status.status(node, name)?.resync.as_ref());
     html! {
         (banner(Tone::Warn, &words::not_yet(l, name), &said.cause))
         section.card {
@@ -50,7 +51,7 @@ fn under_way(l: Language, picture: &ClusterPicture, module: &ModulePicture) -> M
     }
 }
 
-fn done(l: Language, module: &ModulePicture) -> Markup {
+fn done(l: Language, module: &ModuleOverview) -> Markup {
     let (name, config) = (&module.name, module.installed.as_ref().map(|it| &it.config));
     let can_move = config.is_some_and(|config| config.service.mode == ServiceMode::Mirror);
     html! {

@@ -8,8 +8,12 @@ use crate::{setup::applications::APPLICATIONS, words::Language};
 fn site() -> SetupSite {
     let xml = "<cluster><lans><lan name='own'><node name='a' addr='192.0.2.1'/>\
                <node name='b' addr='192.0.2.2'/></lan></lans></cluster>";
-    let made =
-        havre_runtime::network::cluster::create(Path::new("c"), xml, "a", crate::service::now_ms());
+    let made = havre_runtime::network::cluster::create(
+        Path::new("c"),
+        xml,
+        "a",
+        havre_runtime::events::time::now_ms(),
+    );
     SetupSite {
         state_dir: "/nonexistent".into(),
         membership: made.expect("a cluster").own,

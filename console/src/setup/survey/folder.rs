@@ -7,16 +7,11 @@ use std::{
 };
 
 use havre_core::replication::quarantine::CopySize;
-use havre_runtime::events::time::unix_ms;
+use havre_runtime::events::time::{now_ms, unix_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    choice::scan::walk,
-    service::now_ms,
-    setup::{machine::SetupMachine, words},
-    words::Language,
-};
+use crate::{choice::scan::walk, machine::SetupMachine, setup::words, words::Language};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct FolderFacts {

@@ -37,7 +37,7 @@ static SPEC: CheckerSpec = CheckerSpec {
         kind: "interface",
         when: CheckerClass::Pre,
         example: |_| CheckerKind::Interface(InterfaceChecker { local_addr: [10, 0, 0, 1].into() }),
-        target: LaboratoryTarget::Card,
+        target: LaboratoryTarget::Nic,
     }),
 };
 

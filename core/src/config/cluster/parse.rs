@@ -35,7 +35,7 @@ pub fn parse(file: &Path, text: &str) -> Result<Parsed<ClusterConfig>, ConfigErr
             report.error(top.at, "a second <cluster>", "keep one <cluster> per file");
         } else {
             let remedy = match top.name.as_str() {
-                "safe" => "this is a module's file, userconfig.xml".to_owned(),
+                "safe" => "this is a module's file, userconfig.xml".into(),
                 name => suggest::remedy(name, [CLUSTER.name]),
             };
             report.error(top.at, format!("<{}> in the place of <cluster>", top.name), remedy);

@@ -103,7 +103,8 @@ impl RuleProtocol {
 pub(super) fn build(
     service: ElementReader<'_>,
     interfaces: &[InterfaceConfig],
-    (cluster, members): (&ClusterConfig, &[NodeId]),
+    cluster: &ClusterConfig,
+    members: &[NodeId],
     report: &mut DiagnosticReport<'_>,
 ) -> Vec<GroupConfig> {
     let Some(vip) = service.child("vip") else { return Vec::new() };

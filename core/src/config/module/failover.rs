@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     config::{
         checker::CHECKERS,
-        error::{DiagnosticReport, TextPosition},
+        error::{DiagnosticReport, Remedy, TextPosition},
         module::{CheckerClass, CheckerConfig, ErrdConfig, FailoverConfig, HeartConfig},
         read::ElementReader,
         suggest,
@@ -38,7 +38,8 @@ fn is_declared(class: &str) -> bool {
 pub(super) fn build(
     service: ElementReader<'_>,
     heart: &HeartConfig,
-    (checkers, errd): (&[CheckerConfig], Option<&ErrdConfig>),
+    checkers: &[CheckerConfig],
+    errd: Option<&ErrdConfig>,
     report: &mut DiagnosticReport<'_>,
 ) -> FailoverConfig {
     let Some(first) = service.child("failover") else { return FailoverConfig::default() };
@@ -145,7 +146,7 @@ fn check_rule(
     report: &mut DiagnosticReport<'_>,
 ) {
     let waits = matches!(rule.then, RuleEffect::Act(RuleAction::Wait));
-    let mut findings: Vec<(bool, String, String)> = Vec::new();
+    let mut findings: Vec<(bool, String, Remedy)> = Vec::new();
     rule.when.references(&mut |reference| {
         let ResourceSelection::One(id) = &reference.pick else { return };
         let name = format!("{}.{id}", reference.class);
@@ -156,7 +157,7 @@ fn check_rule(
                  for it would wait for ever",
                 rule.label
             );
-            findings.push((true, message, "write when=\"pre\", or another action".to_owned()));
+            findings.push((true, message, "write when=\"pre\", or another action".into()));
         } else if is_declared(&reference.class) && when.is_none() && findings.len() < FINDINGS_MAX {
             let message = format!("rule {}: nothing keeps the resource {name}", rule.label);
             let remedy = suggest::remedy(&name, kept.0.keys().map(String::as_str));

@@ -88,7 +88,7 @@ pub(super) fn build(
         config.lans.push(lan.name.clone());
     }
     members.sort_unstable();
-    config.groups = balance::build(service, interfaces, (cluster, &members), report);
+    config.groups = balance::build(service, interfaces, cluster, &members, report);
     Some((config, members))
 }
 

@@ -39,7 +39,7 @@ pub(super) fn build(
     let mut config = HeartConfig { timing, heartbeats: Vec::new() };
     let members = members(view, cluster);
     for view in view.children("heartbeat") {
-        if let Some(heartbeat) = heartbeat(view, &config, (cluster, &members), report) {
+        if let Some(heartbeat) = heartbeat(view, &config, cluster, &members, report) {
             config.heartbeats.push(heartbeat);
         }
     }
@@ -88,7 +88,8 @@ fn check_timing(view: ElementReader<'_>, timing: LinkTiming, report: &mut Diagno
 fn heartbeat(
     view: ElementReader<'_>,
     heart: &HeartConfig,
-    (cluster, members): (&ClusterConfig, &[NodeId]),
+    cluster: &ClusterConfig,
+    members: &[NodeId],
     report: &mut DiagnosticReport<'_>,
 ) -> Option<HeartbeatConfig> {
     let timing = LinkTiming {

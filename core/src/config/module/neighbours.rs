@@ -63,8 +63,8 @@ fn check_addresses(
     report: &mut DiagnosticReport<'_>,
 ) {
     let lists = service.children("vip").flat_map(|vip| vip.children("interface_list"));
-    for card in lists.flat_map(|list| list.children("interface")) {
-        let kinds = card.children("real_interface").chain(card.children("virtual_interface"));
+    for nic in lists.flat_map(|list| list.children("interface")) {
+        let kinds = nic.children("real_interface").chain(nic.children("virtual_interface"));
         for view in kinds.flat_map(|kind| kind.children("virtual_addr")) {
             let Some(addr) = view.address("addr") else { continue };
             let has = |other: &&OtherModule<'_>| {

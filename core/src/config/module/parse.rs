@@ -8,7 +8,7 @@ use std::{
 
 use crate::config::{
     cluster::ClusterConfig,
-    error::{ConfigErrors, DiagnosticReport, Parsed, TextPosition},
+    error::{ConfigErrors, DiagnosticReport, Parsed, Remedy, TextPosition},
     macros::MacroValues,
     module::{
         ChecksConfig, ModuleConfig, NodeOccupancy, QuorumPolicy, ServiceMode, checkers, failover,
@@ -32,7 +32,7 @@ pub fn parse(
     cluster: &ClusterConfig,
     environment: &BTreeMap<String, String>,
 ) -> Result<Parsed<ModuleConfig>, ConfigErrors> {
-    parse_beside(file, text, (cluster, environment), &NodeOccupancy::default())
+    parse_beside(file, text, cluster, environment, &NodeOccupancy::default())
 }
 
 /// Like [`parse`], for a module that runs beside others: sharing an address, a directory or a port
@@ -43,7 +43,8 @@ pub fn parse(
 pub fn parse_beside(
     file: &Path,
     text: &str,
-    (cluster, environment): (&ClusterConfig, &BTreeMap<String, String>),
+    cluster: &ClusterConfig,
+    environment: &BTreeMap<String, String>,
     neighbours: &NodeOccupancy<'_>,
 ) -> Result<Parsed<ModuleConfig>, ConfigErrors> {
     let mut report = DiagnosticReport::new(file);
@@ -90,10 +91,10 @@ fn root(tops: Vec<XmlElement>, report: &mut DiagnosticReport<'_>) -> Option<XmlE
             "safe" => safe = Some(top),
             name => {
                 let remedy = match name {
-                    "cluster" => "this is the file of the cluster, cluster.xml",
-                    "service" => "put <safe> around <service>",
-                    _ if near => "did you mean <safe>?",
-                    _ => "the file must hold one <safe>",
+                    "cluster" => "this is the file of the cluster, cluster.xml".into(),
+                    "service" => "put <safe> around <service>".into(),
+                    _ if near => Remedy::did_you_mean("<", "safe", ">"),
+                    _ => "the file must hold one <safe>".into(),
                 };
                 report.error(top.at, format!("<{name}> in the place of <safe>"), remedy);
                 if near && safe.is_none() {
@@ -162,10 +163,10 @@ fn build(
         ServiceMode::Light => Some(cluster.node_ids().collect()),
     };
     // Go on even if the members are unknown, to report the errors of the other elements too.
-    let service = service::build(view, (mode, members.as_deref()), cluster, report);
+    let service = service::build(view, mode, members.as_deref(), cluster, report);
     let errd = checkers::build_errd(view, mode, report);
-    let checkers = checkers::build(view, mode, (&interfaces, &quorum), report);
-    let failover = failover::build(view, &heart, (&checkers, errd.as_ref()), report);
+    let checkers = checkers::build(view, mode, &interfaces, &quorum, report);
+    let failover = failover::build(view, &heart, &checkers, errd.as_ref(), report);
     Some(ModuleConfig {
         service,
         members: members?,

@@ -81,8 +81,8 @@ pub(super) fn check_through_own_address(
         return;
     }
     let interfaces = service.children("vip").flat_map(|vip| vip.children("interface_list"));
-    let cards = interfaces.flat_map(|list| list.children("interface"));
-    let virtuals = cards.flat_map(|card| card.children("virtual_interface"));
+    let nics = interfaces.flat_map(|list| list.children("interface"));
+    let virtuals = nics.flat_map(|nic| nic.children("virtual_interface"));
     let addresses = virtuals.flat_map(|v| v.children("virtual_addr"));
     let own: Vec<IpAddr> = addresses.filter_map(|address| address.address("addr")).collect();
     for tcp in service.children("check").flat_map(|check| check.children("tcp")) {

@@ -13,7 +13,8 @@ use crate::{
 
 pub(super) fn build(
     view: ElementReader<'_>,
-    (mode, members): (ServiceMode, Option<&[NodeId]>),
+    mode: ServiceMode,
+    members: Option<&[NodeId]>,
     cluster: &ClusterConfig,
     report: &mut DiagnosticReport<'_>,
 ) -> ServiceConfig {

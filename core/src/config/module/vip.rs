@@ -104,9 +104,9 @@ pub(super) fn build(
     let mut interfaces: Vec<InterfaceConfig> = Vec::new();
     for view in vip.children("interface_list").flat_map(|list| list.children("interface")) {
         let real = view.children("real_interface").map(|real| (real, false));
-        let cards = real.chain(view.children("virtual_interface").map(|card| (card, true)));
-        let cards: Vec<(ElementReader<'_>, bool)> = cards.collect();
-        if cards.is_empty() {
+        let nics = real.chain(view.children("virtual_interface").map(|nic| (nic, true)));
+        let nics: Vec<(ElementReader<'_>, bool)> = nics.collect();
+        if nics.is_empty() {
             let message = "<interface> contains no address";
             let remedy = match mode {
                 ServiceMode::Farm => {
@@ -117,9 +117,9 @@ pub(super) fn build(
             };
             report.error(view.at(), message, remedy);
         }
-        for (card, is_virtual) in cards {
-            let addresses = addresses(card, mode, (cluster, &interfaces), report);
-            let kind = kind(card, is_virtual, mode, &addresses, report);
+        for (nic, is_virtual) in nics {
+            let addresses = addresses(nic, mode, cluster, &interfaces, report);
+            let kind = kind(nic, is_virtual, mode, &addresses, report);
             check_reroute(view, kind, report);
             if !addresses.is_empty() {
                 interfaces.push(interface(view, kind, addresses));
@@ -146,7 +146,7 @@ fn interface(
 }
 
 fn kind(
-    card: ElementReader<'_>,
+    nic: ElementReader<'_>,
     is_virtual: bool,
     mode: ServiceMode,
     addresses: &[VirtualAddrConfig],
@@ -156,12 +156,12 @@ fn kind(
         if mode == ServiceMode::Farm {
             let message = "<real_interface> belongs to a mirror: one node at a time holds it";
             let remedy = "write <virtual_interface type=\"vmac_directed\">";
-            report.error(card.at(), message, remedy);
+            report.error(nic.at(), message, remedy);
         }
         return InterfaceKind::Real;
     }
-    let invisible = card.word("type") == Some("vmac_invisible");
-    let mac = match card.word("addr").map(VirtualMac::from_str) {
+    let invisible = nic.word("type") == Some("vmac_invisible");
+    let mac = match nic.word("addr").map(VirtualMac::from_str) {
         Some(Ok(mac)) => mac,
         _ => addresses
             .first()
@@ -172,12 +172,12 @@ fn kind(
         (ServiceMode::Mirror, true) => {
             let message = "vmac_invisible in a mirror is read as <real_interface>: the address \
                            moves by gratuitous ARP";
-            report.warning(card.at(), message, "write <real_interface>");
+            report.warning(nic.at(), message, "write <real_interface>");
             InterfaceKind::Real
         }
         (ServiceMode::Mirror, false) => {
             let message = "<virtual_interface> belongs to a farm";
-            report.error(card.at(), message, "write <real_interface>");
+            report.error(nic.at(), message, "write <real_interface>");
             InterfaceKind::Real
         }
         (_, true) => InterfaceKind::VmacInvisible(mac),
@@ -209,13 +209,14 @@ fn check_reroute(
 }
 
 fn addresses(
-    card: ElementReader<'_>,
+    nic: ElementReader<'_>,
     mode: ServiceMode,
-    (cluster, earlier): (&ClusterConfig, &[InterfaceConfig]),
+    cluster: &ClusterConfig,
+    earlier: &[InterfaceConfig],
     report: &mut DiagnosticReport<'_>,
 ) -> Vec<VirtualAddrConfig> {
     let mut found: Vec<VirtualAddrConfig> = Vec::new();
-    for view in card.children("virtual_addr") {
+    for view in nic.children("virtual_addr") {
         let Some(address) = virtual_addr(view, mode, cluster, report) else { continue };
         let mut others = earlier.iter().flat_map(|i| &i.addresses).chain(&found);
         if others.any(|other| other.addr == address.addr) {

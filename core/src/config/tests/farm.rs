@@ -38,10 +38,10 @@ fn findings(text: &str) -> Vec<String> {
 const RULE: &str = "<rule port=\"80\" proto=\"tcp\" filter=\"on_addr\"/>";
 
 /// A farm whose virtual interface has the given attributes.
-fn farm(interface: &str, card: &str, groups: &str) -> String {
+fn farm(interface: &str, nic: &str, groups: &str) -> String {
     format!(
         "<safe><service mode=\"farm\">\n<farm><lan name=\"default\"/></farm>\n<vip>\
-         <interface_list><interface {interface}>\n<virtual_interface {card}>\
+         <interface_list><interface {interface}>\n<virtual_interface {nic}>\
          <virtual_addr addr=\"10.0.0.50\" where=\"alias\"/></virtual_interface></interface>\
          </interface_list>\n<loadbalancing_list>\n{groups}\n</loadbalancing_list></vip>\n<user/>\
          </service></safe>"
@@ -131,8 +131,8 @@ fn the_virtual_mac_address_derives_from_the_first_address() {
     let expected = InterfaceKind::VmacInvisible(VirtualMac([0x5a, 0xfe, 10, 0, 0, 50]));
     assert_eq!(good(&text).interfaces[0].kind, expected);
     for wrong in ["01:00:5e:00:00:01", "5a:fe:00:00:01", "5a:fe:0:0:0:1", "00:00:00:00:00:00"] {
-        let card = format!("type=\"vmac_invisible\" addr=\"{wrong}\"");
-        has(&findings(&farm("", &card, "")), &format!("addr=\"{wrong}\" is not allowed"));
+        let nic = format!("type=\"vmac_invisible\" addr=\"{wrong}\"");
+        has(&findings(&farm("", &nic, "")), &format!("addr=\"{wrong}\" is not allowed"));
     }
 }
 
@@ -271,9 +271,9 @@ fn elements_of_another_mode_are_refused_with_what_to_write() {
 
 #[test]
 fn virtual_interfaces_of_a_mirror_are_read_as_real_ones_or_refused() {
-    let with = |card: &str, place: &str| {
+    let with = |nic: &str, place: &str| {
         mirror(&format!(
-            "<vip><interface_list><interface><virtual_interface type=\"{card}\"><virtual_addr \
+            "<vip><interface_list><interface><virtual_interface type=\"{nic}\"><virtual_addr \
              addr=\"10.0.0.50\" where=\"{place}\"/></virtual_interface></interface>\
              </interface_list></vip>"
         ))

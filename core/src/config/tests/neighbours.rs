@@ -25,7 +25,7 @@ fn beside(text: &str, other: &str, id: u16) -> Vec<String> {
         ..NodeOccupancy::default()
     };
     let environment = BTreeMap::new();
-    let parsed = parse_beside(Path::new("u.xml"), text, (&cluster, &environment), &neighbours);
+    let parsed = parse_beside(Path::new("u.xml"), text, &cluster, &environment, &neighbours);
     let found = parsed.map_or_else(|errors| errors.0, |_| Vec::new());
     found.iter().filter(|d| d.severity == Severity::Error).map(ToString::to_string).collect()
 }
@@ -70,7 +70,7 @@ fn thirty_two_modules_with_their_numbers_share_nothing() {
         let id = ModuleId(u16::try_from(own).expect("small") + 1);
         let neighbours = NodeOccupancy { id, others: others.collect(), ..NodeOccupancy::default() };
         let file = Path::new("u.xml");
-        let parsed = parse_beside(file, text, (&cluster, &environment), &neighbours);
+        let parsed = parse_beside(file, text, &cluster, &environment, &neighbours);
         assert!(parsed.is_ok(), "{parsed:?}");
     }
 }

@@ -33,7 +33,7 @@ fn ports_counts_and_words_have_their_ranges() {
     assert!(good(ValueKind::OnOff, "on") && !good(ValueKind::OnOff, "yes"));
     let (_, remedy) =
         fault("x", &ValueKind::Choice(&["second", "none"]), "secnod").expect("misspelt");
-    assert_eq!(remedy, "did you mean \"second\"?");
+    assert_eq!(remedy.text, "did you mean \"second\"?");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{RunVerdict::*, *};
+use super::{RunAdmission::*, *};
 
 /// The last bytes of addresses. `cluster.xml` gives the member those below 20.
 const HOME: u8 = 11;
@@ -22,7 +22,7 @@ struct Receiver {
 }
 
 impl Receiver {
-    fn hears(&mut self, run: u64, at: u8) -> RunVerdict {
+    fn hears(&mut self, run: u64, at: u8) -> RunAdmission {
         self.counter += 1;
         let (counter, address) = (self.counter, ip(at));
         let sighting = RunSighting { run, counter, address, is_configured: at < 20 };
@@ -36,7 +36,7 @@ impl Receiver {
     /// Both runs send for two seconds, and the first stays believed. Returns the last verdict on
     /// the second.
     #[track_caller]
-    fn hears_both(&mut self, believed: (u64, u8), other: (u64, u8)) -> RunVerdict {
+    fn hears_both(&mut self, believed: (u64, u8), other: (u64, u8)) -> RunAdmission {
         let mut verdict = Undecided;
         for _ in 0..10 {
             assert_eq!(self.hears(believed.0, believed.1), Believed);

@@ -55,10 +55,10 @@ pub(super) fn start() -> RunningProcedure {
 }
 
 /// WAIT to UP. The packet filter is in place, and lets nobody in, before the address is set.
-pub(super) fn up(shape: FarmProcedureOptions) -> RunningProcedure {
+pub(super) fn up(procedure_options: FarmProcedureOptions) -> RunningProcedure {
     let mut steps =
         vec![ProcedureStep::Script(Transition), ProcedureStep::Filter, ProcedureStep::AddressAdd];
-    steps.extend(shape.begin());
+    steps.extend(procedure_options.begin());
     RunningProcedure::new(Goal::Promoted, State::Wait, State::Up, ScriptAction::Start, steps)
 }
 
@@ -69,13 +69,17 @@ pub(super) fn resume() -> RunningProcedure {
 }
 
 /// Stops and starts the application in place.
-pub(super) fn restart(shape: FarmProcedureOptions) -> RunningProcedure {
-    let steps = shape.end().into_iter().chain(shape.begin()).collect();
+pub(super) fn restart(procedure_options: FarmProcedureOptions) -> RunningProcedure {
+    let steps = procedure_options.end().into_iter().chain(procedure_options.begin()).collect();
     RunningProcedure::new(Goal::Restarted, State::Up, State::Up, ScriptAction::Start, steps)
 }
 
 /// Stops whatever runs.
-pub(super) fn stop(shape: FarmProcedureOptions, from: State, after: &StopGoal) -> RunningProcedure {
+pub(super) fn stop(
+    procedure_options: FarmProcedureOptions,
+    from: State,
+    after: &StopGoal,
+) -> RunningProcedure {
     let (goal, to, action) = match after {
         StopGoal::StartAgain => (Goal::StartAgain, State::Stop, ScriptAction::Stopstart),
         StopGoal::Wait(reason) => {
@@ -87,7 +91,7 @@ pub(super) fn stop(shape: FarmProcedureOptions, from: State, after: &StopGoal) -
     };
     let mut steps = Vec::new();
     if from == State::Up {
-        steps.extend(shape.end());
+        steps.extend(procedure_options.end());
     }
     steps.extend([
         ProcedureStep::AddressRemove,

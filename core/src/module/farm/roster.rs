@@ -20,7 +20,7 @@ pub(super) struct FarmPeer {
     pub(super) node: NodeId,
     membership: Membership,
     /// What it said last; `None`: nothing yet, or nothing since the daemon of this node paused.
-    pub(super) beat: Option<FarmSummary>,
+    pub(super) summary: Option<FarmSummary>,
     /// When this node sent the heartbeat that `beat` acknowledges.
     answered: Option<Instant>,
     /// Digest of a differing configuration that was reported already.
@@ -46,7 +46,7 @@ impl Roster {
             slot,
             node,
             membership: Membership::new(links()),
-            beat: None,
+            summary: None,
             answered: None,
             refused: None,
             foreign_until: None,
@@ -77,20 +77,21 @@ impl Roster {
         peer.membership.handle(now, membership::MembershipInput::Heard(link), &mut actions);
         let woken = report(peer.node, &self.link_names, &mut actions, events);
         peer.foreign_until = None;
-        let Some((beat, answered)) = said else { return woken };
+        let Some((summary, answered)) = said else { return woken };
         let before = peer.has_answered(self.asks_since);
         peer.answered = answered;
         let woken = woken || peer.has_answered(self.asks_since) != before;
-        if beat.signature != self.signature && peer.refused != Some(beat.signature) {
-            peer.refused = Some(beat.signature);
-            let (local, remote) = (self.signature, beat.signature);
+        if summary.signature != self.signature && peer.refused != Some(summary.signature) {
+            peer.refused = Some(summary.signature);
+            let (local, remote) = (self.signature, summary.signature);
             events.push(EventKind::MemberRefused { peer: from, local, remote });
         }
-        let changed = peer.beat.as_ref() != Some(&beat);
-        if peer.beat.as_ref().map(|b| (b.state, b.phase)) != Some((beat.state, beat.phase)) {
-            events.push(EventKind::RemoteChanged { to: Some((beat.state, beat.phase)) });
+        let changed = peer.summary.as_ref() != Some(&summary);
+        if peer.summary.as_ref().map(|b| (b.state, b.phase)) != Some((summary.state, summary.phase))
+        {
+            events.push(EventKind::RemoteChanged { to: Some((summary.state, summary.phase)) });
         }
-        peer.beat = Some(beat);
+        peer.summary = Some(summary);
         changed || woken
     }
 
@@ -152,10 +153,10 @@ impl Roster {
 
     /// Whether `beat` names other sharing members, or another state, than the last one did: its
     /// sender waits for an acknowledgement.
-    pub(super) fn owes_answer(&self, from: NodeId, beat: &FarmSummary) -> bool {
+    pub(super) fn owes_answer(&self, from: NodeId, summary: &FarmSummary) -> bool {
         let peer = self.peers.iter().find(|peer| peer.node == from);
-        let known = peer.and_then(|peer| peer.beat.as_ref());
-        known.is_none_or(|known| known.sharing != beat.sharing || known.state != beat.state)
+        let known = peer.and_then(|peer| peer.summary.as_ref());
+        known.is_none_or(|known| known.sharing != summary.sharing || known.state != summary.state)
     }
 
     /// The members that have acknowledged the present set of sharing members.
@@ -166,19 +167,20 @@ impl Roster {
 
     /// Whether a member with another configuration takes clients, or may begin to: of two nodes
     /// that begin at once the lower one does.
-    pub(super) fn stranger_in_the_way(&self, own: MemberSlot) -> bool {
-        self.strangers().any(|peer| {
-            let Some(beat) = peer.beat.as_ref().filter(|beat| beat.hears.contains(own)) else {
+    pub(super) fn outsider_in_the_way(&self, own: MemberSlot) -> bool {
+        self.outsiders().any(|peer| {
+            let Some(summary) = peer.summary.as_ref().filter(|summary| summary.hears.contains(own))
+            else {
                 return false;
             };
-            let first = beat.state == State::Up && peer.slot < own;
-            !beat.claims.is_empty() || first || !peer.has_answered(self.asks_since)
+            let first = summary.state == State::Up && peer.slot < own;
+            !summary.claims.is_empty() || first || !peer.has_answered(self.asks_since)
         })
     }
 
     /// Forgets what the members said: it is out of date after a pause of this daemon.
     pub(super) fn forget(&mut self) {
-        self.peers.iter_mut().for_each(|peer| (peer.beat, peer.answered) = (None, None));
+        self.peers.iter_mut().for_each(|peer| (peer.summary, peer.answered) = (None, None));
     }
 
     /// Whether a member's heartbeats arrive.
@@ -195,50 +197,51 @@ impl Roster {
     pub(super) fn counted(&self) -> impl Iterator<Item = (MemberSlot, &FarmSummary)> {
         let foreign = crate::mutant::active(crate::mutant::Mutant::FarmCountsAnyConfiguration);
         self.peers.iter().filter(|peer| peer.membership.alive()).filter_map(move |peer| {
-            let beat = peer.beat.as_ref()?;
-            (beat.signature == self.signature || foreign).then_some((peer.slot, beat))
+            let summary = peer.summary.as_ref()?;
+            (summary.signature == self.signature || foreign).then_some((peer.slot, summary))
         })
     }
 
     /// What the election must know of the others.
     pub(super) fn candidates(&self) -> Vec<election::RemoteMember> {
-        let other = |(slot, beat): (MemberSlot, &FarmSummary)| election::RemoteMember {
+        let other = |(slot, summary): (MemberSlot, &FarmSummary)| election::RemoteMember {
             slot,
-            ready: beat.ready,
-            listening: beat.listening,
-            draining: beat.draining,
-            hears: beat.hears,
-            leader: beat.leader,
-            sharing: beat.sharing,
+            ready: summary.ready,
+            listening: summary.listening,
+            draining: summary.draining,
+            hears: summary.hears,
+            leader: summary.leader,
+            sharing: summary.sharing,
         };
         self.counted().map(other).collect()
     }
 
     /// Members that are heard, with another configuration.
-    fn strangers(&self) -> impl Iterator<Item = &FarmPeer> {
+    fn outsiders(&self) -> impl Iterator<Item = &FarmPeer> {
         let counted = crate::mutant::active(crate::mutant::Mutant::FarmCountsAnyConfiguration);
         self.peers.iter().filter(move |peer| {
-            let strange = |beat: &FarmSummary| beat.signature != self.signature;
-            !counted && peer.membership.alive() && peer.beat.as_ref().is_some_and(strange)
+            let strange = |summary: &FarmSummary| summary.signature != self.signature;
+            !counted && peer.membership.alive() && peer.summary.as_ref().is_some_and(strange)
         })
     }
 
     /// Members with another configuration that may have connections. Their groups and buckets may
     /// be numbered otherwise, so these connections may be in any bucket of this one.
-    pub(super) fn strangers_with_clients(&self) -> MemberSet {
-        let has = |beat: &FarmSummary| !beat.held.is_empty() || !beat.claims.is_empty();
-        let strangers = self.strangers().filter(|peer| peer.beat.as_ref().is_some_and(has));
-        strangers.map(|peer| peer.slot).collect()
+    pub(super) fn outsiders_with_clients(&self) -> MemberSet {
+        let has = |summary: &FarmSummary| !summary.held.is_empty() || !summary.claims.is_empty();
+        let outsiders = self.outsiders().filter(|peer| peer.summary.as_ref().is_some_and(has));
+        outsiders.map(|peer| peer.slot).collect()
     }
 
     /// Nodes that are UP with another configuration, in order: which, that configuration, and
     /// whether any node with it takes clients.
-    pub(super) fn strangers_up(&self) -> impl Iterator<Item = (NodeId, u64, bool)> {
-        let beats = || self.strangers().filter_map(|peer| Some((peer.node, peer.beat.as_ref()?)));
-        beats().filter(|(_, beat)| beat.state == State::Up).map(move |(node, beat)| {
-            let alike = |other: &FarmSummary| other.signature == beat.signature;
+    pub(super) fn outsiders_up(&self) -> impl Iterator<Item = (NodeId, u64, bool)> {
+        let beats =
+            || self.outsiders().filter_map(|peer| Some((peer.node, peer.summary.as_ref()?)));
+        beats().filter(|(_, summary)| summary.state == State::Up).map(move |(node, summary)| {
+            let alike = |other: &FarmSummary| other.signature == summary.signature;
             let takes = beats().any(|(_, other)| alike(other) && !other.claims.is_empty());
-            (node, beat.signature, takes)
+            (node, summary.signature, takes)
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     filter::{FilterInterface, FilterMember, FilterRule},
     ids::{LinkId, ModuleId, NodeId},
     members::{MEMBERS_MAX, MemberSlot},
-    module::{ModuleSetup, script::ScriptSettings},
+    module::{LocalNode, ModuleSetup, NumberedModule, script::ScriptSettings},
     status::VirtualIp,
 };
 
@@ -47,7 +47,8 @@ pub struct FarmSettings {
 
 impl FarmSettings {
     pub fn new(
-        (module, setup): (ModuleId, &ModuleSetup),
+        module: ModuleId,
+        setup: &ModuleSetup,
         cluster: &ClusterConfig,
         node: NodeId,
     ) -> Self {
@@ -120,10 +121,10 @@ impl FarmModule {
     /// Takes settings that differ only in what may change while the module runs.
     pub fn configure(
         &mut self,
-        module: (ModuleId, &ModuleSetup),
-        (cluster, node): (&ClusterConfig, NodeId),
+        NumberedModule { id, setup }: NumberedModule<'_>,
+        LocalNode { cluster, node }: LocalNode<'_>,
     ) {
-        self.settings = FarmSettings::new(module, cluster, node);
+        self.settings = FarmSettings::new(id, setup, cluster, node);
     }
 }
 

@@ -58,6 +58,18 @@ pub(super) struct FilterConditions {
     pub(super) until: Option<Instant>,
 }
 
+/// The bucket plan of one load-balancing group, with the index of that group.
+struct GroupPlan<'a> {
+    index: usize,
+    plan: &'a BucketPlan,
+}
+
+/// This node's slot in the farm, and the conditions for its packet filter.
+struct OwnSlot {
+    own: MemberSlot,
+    terms: FilterConditions,
+}
+
 impl FilterState {
     /// No table is in force; the first one gets the number behind `last`.
     pub(super) fn new(settings: &FarmSettings, last: u64) -> Self {
@@ -93,7 +105,7 @@ impl FilterState {
     }
 
     /// The last order that is on its way.
-    pub(super) fn last_order(&self) -> Option<OpId> {
+    pub(super) fn last_command(&self) -> Option<OpId> {
         self.flights.back().map(|(op, _)| *op)
     }
 
@@ -126,7 +138,7 @@ impl FilterState {
     }
 
     /// Notes that a table was ordered.
-    pub(super) fn ordered(
+    pub(super) fn commanded(
         &mut self,
         op: OpId,
         mut table: Box<FilterTable>,
@@ -211,7 +223,13 @@ impl FilterState {
         let others: Vec<_> = roster.counted().collect();
         let group = |(index, (name, plan)): (usize, &(String, BucketPlan))| FilterGroup {
             name: name.clone(),
-            buckets: self.buckets_of((index, plan), (own, terms), view, roster, &others),
+            buckets: self.buckets_of(
+                GroupPlan { index, plan },
+                OwnSlot { own, terms },
+                view,
+                roster,
+                &others,
+            ),
         };
         FilterTable {
             number: self.number,
@@ -229,29 +247,29 @@ impl FilterState {
 
     fn buckets_of(
         &self,
-        (index, plan): (usize, &BucketPlan),
-        (own, terms): (MemberSlot, FilterConditions),
+        GroupPlan { index, plan }: GroupPlan<'_>,
+        OwnSlot { own, terms }: OwnSlot,
         view: FarmView,
         roster: &Roster,
         others: &[(MemberSlot, &FarmSummary)],
     ) -> Vec<FilterBucket> {
         let taken = self.table.as_ref().map_or(BucketSet::EMPTY, |last| last.own(index));
         let claimed = claimed(plan, own, others);
-        let strangers = roster.strangers_with_clients();
+        let outsiders = roster.outsiders_with_clients();
         // Which members may have connections in each bucket, by their own heartbeats.
         let mut holders = [MemberSet::EMPTY; BUCKETS];
-        for (slot, beat) in others {
-            for bucket in beat.held.get(index).into_iter().flat_map(BucketSet::iter) {
+        for (slot, summary) in others {
+            for bucket in summary.held.get(index).into_iter().flat_map(BucketSet::iter) {
                 holders[usize::from(bucket)] = holders[usize::from(bucket)].with(*slot);
             }
         }
         let hasty = mutant::active(Mutant::FarmTakesBeforeRelease);
         let forgetful = mutant::active(Mutant::FarmForgetsHolders);
-        let hearing = others.iter().filter(|(_, beat)| beat.hears.contains(own));
+        let hearing = others.iter().filter(|(_, summary)| summary.hears.contains(own));
         let known: MemberSet = hearing.map(|(slot, _)| *slot).collect();
         let certain = terms.listened || view.sharing.without(own).minus(known).is_empty();
-        let agreed = agreed((own, view), roster, others);
-        let rivals = rivals(plan, (own, view), others);
+        let agreed = agreed(own, view, roster, others);
+        let rivals = rivals(plan, own, view, others);
         let owners = plan.owners(view.sharing);
         let line = |bucket: u8| {
             let at = usize::from(bucket);
@@ -264,7 +282,7 @@ impl FilterState {
             } else {
                 MemberSet::EMPTY
             };
-            let all = claimed[at].union(holders[at]).union(here).union(strangers);
+            let all = claimed[at].union(holders[at]).union(here).union(outsiders);
             let holders = owner.map_or(all, |owner| all.without(owner));
             FilterBucket {
                 owner: takes,
@@ -278,32 +296,34 @@ impl FilterState {
 /// Whether no delayed heartbeat can contradict the present view: all members that hear this node
 /// have acknowledged it, and those that share have the same.
 fn agreed(
-    (own, view): (MemberSlot, FarmView),
+    own: MemberSlot,
+    view: FarmView,
     roster: &Roster,
     others: &[(MemberSlot, &FarmSummary)],
 ) -> bool {
     let answered = roster.answered();
-    let mut hearing = others.iter().filter(|(_, beat)| beat.hears.contains(own));
-    let all = hearing.all(|(slot, beat)| {
-        let same = beat.sharing == view.sharing || !view.sharing.contains(*slot);
+    let mut hearing = others.iter().filter(|(_, summary)| summary.hears.contains(own));
+    let all = hearing.all(|(slot, summary)| {
+        let same = summary.sharing == view.sharing || !view.sharing.contains(*slot);
         answered.contains(*slot) && same
     });
-    all && !roster.stranger_in_the_way(own)
+    all && !roster.outsider_in_the_way(own)
 }
 
 /// Buckets that a member with a lower position would take by its own view, although it does not
 /// share by the view of this node.
 fn rivals(
     plan: &BucketPlan,
-    (own, view): (MemberSlot, FarmView),
+    own: MemberSlot,
+    view: FarmView,
     others: &[(MemberSlot, &FarmSummary)],
 ) -> BucketSet {
-    let rival = |(slot, beat): &&(MemberSlot, &FarmSummary)| {
-        *slot < own && !view.sharing.contains(*slot) && beat.ready && beat.hears.contains(own)
+    let rival = |(slot, summary): &&(MemberSlot, &FarmSummary)| {
+        *slot < own && !view.sharing.contains(*slot) && summary.ready && summary.hears.contains(own)
     };
     let rivals = others.iter().filter(rival);
     rivals
-        .flat_map(|(slot, beat)| plan.own(*slot, beat.sharing).iter().collect::<Vec<_>>())
+        .flat_map(|(slot, summary)| plan.own(*slot, summary.sharing).iter().collect::<Vec<_>>())
         .collect()
 }
 
@@ -316,8 +336,8 @@ fn claimed(
 ) -> [MemberSet; BUCKETS] {
     let mut claimants: BTreeMap<MemberSet, MemberSet> = BTreeMap::new();
     // A member that cannot hear us is partitioned: its claims must not block ours.
-    for (slot, beat) in others.iter().filter(|(_, beat)| beat.hears.contains(own)) {
-        for set in &beat.claims {
+    for (slot, summary) in others.iter().filter(|(_, summary)| summary.hears.contains(own)) {
+        for set in &summary.claims {
             let known = claimants.entry(*set).or_default();
             *known = known.with(*slot);
         }

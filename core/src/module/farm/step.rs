@@ -3,7 +3,7 @@
 use super::{FarmMode, FarmModule, FarmRecordPurpose, procedure};
 use crate::{
     checks::ModuleCall,
-    effect::{Effect, ModuleOrder, Outcome, ScriptName},
+    effect::{Effect, ModuleCommand, Outcome, ScriptName},
     event::{Actor, EventKind, ModuleAction},
     filter::FilterRequest,
     ids::OpId,
@@ -15,7 +15,7 @@ use crate::{
         sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
     },
     mutant::{self, Mutant},
-    status::{DrainState, OrderRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
+    status::{CommandRefusal, DrainState, Phase, State, StateReason, VirtualIp, WaitReason},
     time::Instant,
 };
 
@@ -48,18 +48,18 @@ impl ModuleKind for FarmModule {
         self.runner.is_busy()
     }
 
-    fn refusal(&self, order: ModuleOrder) -> Option<OrderRefusal> {
-        self.refusal(order)
+    fn refusal(&self, command: ModuleCommand) -> Option<CommandRefusal> {
+        self.refusal(command)
     }
 
-    fn waits_on(&self, order: ModuleOrder) -> bool {
+    fn waits_on(&self, command: ModuleCommand) -> bool {
         // The order was given while the module was starting, and it is not UP yet.
         self.mode == FarmMode::Waiting(WaitReason::Transition)
-            && matches!(order, ModuleOrder::Restart | ModuleOrder::Drain { .. })
+            && matches!(command, ModuleCommand::Restart | ModuleCommand::Drain { .. })
     }
 
-    fn obey(&mut self, now: Instant, order: ModuleOrder, by: Actor, out: &mut Out<Effect>) {
-        self.obey(now, order, by, out);
+    fn obey(&mut self, now: Instant, command: ModuleCommand, by: Actor, out: &mut Out<Effect>) {
+        self.obey(now, command, by, out);
     }
 
     fn wait(&mut self, _: Instant, call: ModuleCall, out: &mut Out<Effect>) {
@@ -77,7 +77,7 @@ impl ModuleKind for FarmModule {
     ) -> Option<Awaited> {
         let filtered = self.settings.filtered();
         let op = match step {
-            ProcedureStep::Filter if filtered => self.order_filter(out)?,
+            ProcedureStep::Filter if filtered => self.command_filter(out)?,
             ProcedureStep::FilterClear if filtered => {
                 self.shares.cleared();
                 let (op, module) = (self.runner.ops.take(), self.settings.module);
@@ -97,11 +97,11 @@ impl ModuleKind for FarmModule {
                 if !filtered {
                     return None;
                 }
-                self.order_filter(out).or_else(|| self.shares.last_order())?
+                self.command_filter(out).or_else(|| self.shares.last_command())?
             }
             _ => return None,
         };
-        Some(Awaited::Order(op))
+        Some(Awaited::Command(op))
     }
 
     fn own_step_ended(
@@ -142,8 +142,8 @@ impl FarmModule {
         outcome: Outcome,
         out: &mut Out<Effect>,
     ) {
-        let ProcedureRunner { keeper, ops, .. } = &mut self.runner;
-        if let Some(purpose) = keeper.completed(op, outcome == Outcome::Done, ops, out) {
+        let ProcedureRunner { record_writer, ops, .. } = &mut self.runner;
+        if let Some(purpose) = record_writer.completed(op, outcome == Outcome::Done, ops, out) {
             if outcome != Outcome::Done {
                 // A farm keeps no data: what is lost is whether to start it at boot.
                 let text = format!("state directory: {outcome:?}; free space or repair the disk");
@@ -161,7 +161,7 @@ impl FarmModule {
                 return self.unfiltered(now, error, out);
             }
         }
-        self.awaited(now, Awaited::Order(op), outcome, out);
+        self.awaited(now, Awaited::Command(op), outcome, out);
     }
 
     /// Stops serving because the packet filter does not work.
@@ -193,7 +193,7 @@ impl FarmModule {
         self.drain = DrainState::No;
         self.drain_stops = false;
         self.transition(now, FarmMode::Stopping, after.reason(), out);
-        self.begin(now, procedure::stop(self.shape(), from, after), out);
+        self.begin(now, procedure::stop(self.procedure_options(), from, after), out);
     }
 
     /// A sequence has ended.
@@ -221,13 +221,13 @@ impl FarmModule {
             }
             Goal::StartAgain => {
                 self.transition(now, FarmMode::Stopped, StateReason::StopStart, out);
-                self.obey(now, ModuleOrder::Start, Actor::Automatic, out);
+                self.obey(now, ModuleCommand::Start, Actor::Automatic, out);
             }
             Goal::Stopped => {
                 let why = std::mem::replace(&mut self.runner.ending, StateReason::Stopped);
                 self.transition(now, FarmMode::Stopped, why, out);
                 if self.runner.start_after_cleaning.take() == Some(true) {
-                    self.obey(now, ModuleOrder::Start, Actor::Boot, out);
+                    self.obey(now, ModuleCommand::Start, Actor::Boot, out);
                 }
             }
             // Only for mirrors.

@@ -2,9 +2,9 @@
 
 use super::{FarmModule, shares::FilterConditions};
 use crate::{
-    effect::{Effect, ModuleOrder},
+    effect::{Effect, ModuleCommand},
     event::{Actor, EventKind},
-    filter::{FilterNews, FilterRequest},
+    filter::{FilterEvent, FilterRequest},
     ids::OpId,
     machine::Out,
     module::runner::ModuleKind,
@@ -41,11 +41,11 @@ impl FarmModule {
         }
         self.stale = false;
         self.lapsed = false;
-        self.order_filter(out);
+        self.command_filter(out);
     }
 
     /// Orders the table that the present view makes, if it is another one.
-    pub(super) fn order_filter(&mut self, out: &mut Out<Effect>) -> Option<OpId> {
+    pub(super) fn command_filter(&mut self, out: &mut Out<Effect>) -> Option<OpId> {
         let terms = FilterConditions {
             open: self.open,
             listened: self.listening.is_none(),
@@ -54,14 +54,14 @@ impl FarmModule {
         };
         let table = self.shares.due(&self.settings, self.view, &self.roster, terms)?;
         let (op, module) = (self.runner.ops.take(), self.settings.module);
-        let request = FilterRequest::Set(self.shares.ordered(op, table, self.view));
+        let request = FilterRequest::Set(self.shares.commanded(op, table, self.view));
         out.push(Effect::Filter { op, module, request });
         Some(op)
     }
 
-    pub(super) fn filter_news(&mut self, now: Instant, news: FilterNews, out: &mut Out<Effect>) {
-        match news {
-            FilterNews::Connections { table, established, foreign } => {
+    pub(super) fn filter_event(&mut self, now: Instant, event: FilterEvent, out: &mut Out<Effect>) {
+        match event {
+            FilterEvent::Connections { table, established, foreign } => {
                 self.connections = established;
                 self.stale |= self.shares.looked(table, &foreign);
                 let current = self.shares.table().is_some_and(|known| known.number == table);
@@ -70,11 +70,11 @@ impl FarmModule {
                     self.drain = DrainState::Done;
                     self.notify(EventKind::Drained, out);
                     if std::mem::take(&mut self.drain_stops) {
-                        self.obey(now, ModuleOrder::Stop, Actor::Automatic, out);
+                        self.obey(now, ModuleCommand::Stop, Actor::Automatic, out);
                     }
                 }
             }
-            FilterNews::Failed { error } => self.unfiltered(now, error, out),
+            FilterEvent::Failed { error } => self.unfiltered(now, error, out),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::{
     members::MemberSlot,
     module::script,
     status::{
-        FarmStatus, GroupStatus, MemberStanding, MemberStatus, ModuleStatus, OrderStatus,
+        CommandStatus, FarmStatus, GroupStatus, MemberStanding, MemberStatus, ModuleStatus,
         PeerStatus,
     },
     wire::message::FarmSummary,
@@ -19,11 +19,11 @@ impl FarmModule {
         let under_way = self.runner.sequence.is_some() || self.shares.busy();
         self.mode == FarmMode::Stopped
             && !under_way
-            && self.runner.keeper.pending().next().is_none()
+            && self.runner.record_writer.pending().next().is_none()
     }
 
     /// What heartbeats say of this farm; `None` while it is not known what the packet filter does.
-    pub fn beat(&self) -> Option<FarmSummary> {
+    pub fn summary(&self) -> Option<FarmSummary> {
         let (state, phase) = self.shown();
         self.known.then(|| FarmSummary {
             module: self.settings.module,
@@ -75,15 +75,16 @@ impl FarmModule {
                 _ => None,
             },
             reason: self.runner.reason.clone(),
+            reason_code: Some(self.runner.reason.code()),
             since: self.runner.since,
             up_to_date: true,
             lineage: Lineage::blank(),
             address_held: self.runner.address_held,
             application: self.application,
             epoch: None,
-            right_until: None,
+            lease_until: None,
             resync: None,
-            kept_aside: Vec::new(),
+            quarantined_folders: Vec::new(),
             problem: script::problem(self.runner.start_failed),
             peers: self.peers(),
             farm: Some(FarmStatus {
@@ -98,7 +99,7 @@ impl FarmModule {
             // Added by the module's checks.
             starts: 0,
             checks: Default::default(),
-            orders: OrderStatus::all(|order| self.refusal(order)),
+            commands: CommandStatus::all(|command| self.refusal(command)),
             failed_script: self.runner.start_failed.map(str::to_owned),
             safeguards: None,
         }
@@ -111,7 +112,7 @@ impl FarmModule {
             node: peer.node,
             name: name(peer.slot),
             alive: peer.alive(),
-            state: peer.beat.as_ref().filter(|_| peer.alive()).map(|b| (b.state, b.phase)),
+            state: peer.summary.as_ref().filter(|_| peer.alive()).map(|b| (b.state, b.phase)),
             generation: None,
             links: links
                 .iter()
@@ -138,7 +139,7 @@ impl FarmModule {
         } else {
             let counted = self.roster.counted().find(|(other, _)| *other == slot);
             match counted {
-                Some((_, beat)) => (beat.ready, beat.draining),
+                Some((_, summary)) => (summary.ready, summary.draining),
                 None if self.roster.is_alive(slot) => return MemberStanding::OtherConfiguration,
                 None => return MemberStanding::Silent,
             }

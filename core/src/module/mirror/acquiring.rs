@@ -1,7 +1,7 @@
 //! The way to ALONE: asks for the right to run, and starts the application once it is held.
 
 use super::{
-    Mirror, MirrorAction, MirrorMode, RoleSearch, edition::RESTORED, handback::PromotionStage,
+    Mirror, MirrorAction, MirrorMode, RoleSearch, edition::RESTORED, failback::PromotionStage,
     health::AwaitedProof,
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 impl Mirror {
     pub(super) fn new_generation(&mut self, origin: Origin) -> Generation {
         let nonce = self.rng.next_u64();
-        self.runner.keeper.durable().lineage.successor(self.settings.node, nonce, origin)
+        self.runner.record_writer.durable().lineage.successor(self.settings.node, nonce, origin)
     }
 
     pub(super) fn acquire(
@@ -37,7 +37,7 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         let generation = self.new_generation(origin);
-        let forced = origin == Origin::Forced || !self.settings.shape.replicated;
+        let forced = origin == Origin::Forced || !self.settings.procedure_options.replicated;
         let verb = if origin == Origin::Forced { ModuleAction::Prim } else { ModuleAction::Alone };
         if self.search.refused.is_none() {
             self.notify(EventKind::ActionCalled { action: verb, by: by.clone() }, out);
@@ -51,7 +51,7 @@ impl Mirror {
         self.after_proof(AwaitedProof::Promotion { generation, forced });
     }
 
-    pub(super) fn right_held(
+    pub(super) fn lease_held(
         &mut self,
         now: Instant,
         epoch: Option<Epoch>,
@@ -74,7 +74,7 @@ impl Mirror {
         let reason = match by {
             Actor::NoHeartbeat => StateReason::NoHeartbeatOfPrimary,
             Actor::RemoteStop => StateReason::PrimaryStopped,
-            Actor::Administrator => StateReason::Ordered,
+            Actor::Administrator => StateReason::Commanded,
             _ => StateReason::UpToDate,
         };
         self.transition(now, MirrorMode::Promoting { from }, reason, out);
@@ -85,9 +85,12 @@ impl Mirror {
             return self.stop_to(now, &StopGoal::Stop, true, out);
         }
         (self.application, self.failback, self.takeover_failure.script) = (true, None, None);
-        let handed = from == State::Second && self.beat().is_some_and(|beat| !beat.serving);
-        let generation = (generation, self.plan_generation(generation, &before));
-        let sequence = procedure::promote(self.settings.shape, from, before, generation, handed);
+        let handed =
+            from == State::Second && self.summary().is_some_and(|summary| !summary.serving);
+        let begins = self.plan_generation(generation, &before);
+        let generation = procedure::NextGeneration { generation, begins };
+        let sequence =
+            procedure::promote(self.settings.procedure_options, from, before, generation, handed);
         self.begin(now, sequence, out);
     }
 
@@ -100,7 +103,7 @@ impl Mirror {
     ) -> bool {
         let missed =
             |known: RecordedGeneration| known.shared && known.generation.number >= wanted.number;
-        self.settings.shape.replicated
+        self.settings.procedure_options.replicated
             && wanted.origin != Origin::Forced
             && recorded.is_some_and(missed)
     }
@@ -114,7 +117,7 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) -> Vec<RecordChange> {
         self.epoch = epoch;
-        let record = self.runner.keeper.durable();
+        let record = self.runner.record_writer.durable();
         let unforced = (generation.origin != Origin::Forced).then(|| record.lineage.clone());
         self.promotion = PromotionStage::Opening { before: unforced };
         let mut before = Vec::new();
@@ -132,11 +135,11 @@ impl Mirror {
             before.push(RecordChange::Renounced);
         }
         before.extend(epoch.map(RecordChange::Epoch));
-        self.notify(EventKind::RightObtained { epoch }, out);
+        self.notify(EventKind::LeaseObtained { epoch }, out);
         before
     }
 
-    pub(super) fn right_refused(
+    pub(super) fn lease_refused(
         &mut self,
         now: Instant,
         refusal: QuorumRefusal,
@@ -148,7 +151,7 @@ impl Mirror {
         let MirrorMode::Acquiring { from, .. } = self.mode else { return };
         // The other node may be serving, so the order must not strike when that one goes away. A
         // new module has nothing to lose while its witness is not set up yet.
-        let is_new = self.runner.keeper.durable().lineage.current.is_none();
+        let is_new = self.runner.record_writer.durable().lineage.current.is_none();
         if matches!(self.search.requested, RequestedRole::Prim { .. })
             && (matches!(refusal, QuorumRefusal::Held(_))
                 || refusal == QuorumRefusal::NoAnswer && !is_new)
@@ -163,7 +166,7 @@ impl Mirror {
             QuorumRefusal::PeerServing | QuorumRefusal::PeerLineage => WaitReason::PeerNotReady,
             QuorumRefusal::PeerConfiguration => WaitReason::ConfigurationDiffers {
                 local: self.settings.signature,
-                remote: self.peer.beat.as_ref().map_or(0, |b| b.signature),
+                remote: self.peer.summary.as_ref().map_or(0, |b| b.signature),
             },
             QuorumRefusal::Held(node) => WaitReason::LeaseHeld(node),
             QuorumRefusal::NotInSync => WaitReason::NotInSync,
@@ -192,8 +195,8 @@ impl Mirror {
     pub(super) fn reconsider_acquiring(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Acquiring { from, by, .. } = &self.mode else { return };
         let (from, by) = (*from, by.clone());
-        let Some(beat) = self.beat() else { return };
-        if beat.serving {
+        let Some(summary) = self.summary() else { return };
+        if summary.serving {
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
             let usable = self.lineage().copy == CopyState::Consistent;
             if from == State::Second && usable && by == Actor::NoHeartbeat {
@@ -221,8 +224,8 @@ impl Mirror {
             return;
         }
         let goes_first = self.settings.peer < self.settings.node;
-        let begins = |beat: &MirrorSummary| beat.serving && beat.state == State::Alone;
-        if self.beat().is_some_and(|beat| beat.open || goes_first && begins(beat)) {
+        let begins = |summary: &MirrorSummary| summary.serving && summary.state == State::Alone;
+        if self.summary().is_some_and(|summary| summary.open || goes_first && begins(summary)) {
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
             self.fence(now, out);
         }
@@ -236,7 +239,7 @@ impl Mirror {
         self.takeover_failure.data_path = None;
         self.outdated = false;
         self.unfit = false;
-        if self.promotion != PromotionStage::StopOrdered {
+        if self.promotion != PromotionStage::StopRequested {
             self.promotion = PromotionStage::None;
         }
         let reason = self.runner.reason.clone();

@@ -23,7 +23,7 @@ impl Mirror {
             refused: self.mode.refused(),
             disk_stalls: self.disk_stalls(),
             peer_heard: self.peer.alive,
-            up_to_date: self.settings.shape.replicated.then(|| self.up_to_date()),
+            up_to_date: self.settings.procedure_options.replicated.then(|| self.up_to_date()),
             links_up: 0,
             start_failed: self.runner.halted,
         }

@@ -10,7 +10,7 @@ use crate::{
     status::{StateReason, StorageTarget, WaitReason},
     storage::StorageHealth,
     time::Instant,
-    wire::message::{Claim, ClaimVerdict},
+    wire::message::{Claim, ClaimDecision},
 };
 
 impl Mirror {
@@ -19,25 +19,25 @@ impl Mirror {
         // The peer may have given up a claim that the network delayed: believe it only if the
         // peer's heartbeats agree, and otherwise keep it for the next heartbeat. The peer repeats a
         // claim until it is answered or given up.
-        let beat = self.peer.beat.as_ref();
+        let summary = self.peer.summary.as_ref();
         // A claim whose generation was begun, or passed over, needs no answer any more: this copy
         // may follow that very generation by now.
-        let reached = beat.and_then(|b| b.lineage.current).map_or(0, |current| current.number);
+        let reached = summary.and_then(|b| b.lineage.current).map_or(0, |current| current.number);
         if claim.generation.number <= reached {
             return;
         }
-        let stands = beat.is_some_and(|b| b.wanting || b.serving);
+        let stands = summary.is_some_and(|b| b.wanting || b.serving);
         if !stands {
             self.peer.early = Some(claim.clone());
             return;
         }
         // While this copy moves on to another generation it cannot be compared: wait for the
         // repetition.
-        if claim.promote && !claim.forced && self.runner.keeper.advances() {
+        if claim.promote && !claim.forced && self.runner.record_writer.advances() {
             return;
         }
         let verdict = self.judge(claim);
-        if verdict != ClaimVerdict::Granted {
+        if verdict != ClaimDecision::Granted {
             out.push(MirrorAction::ClaimAnswer { nonce, verdict });
             return;
         }
@@ -59,9 +59,12 @@ impl Mirror {
                 out,
             );
         }
-        let consistent = self.runner.keeper.durable().lineage.copy.is_whole();
-        let pending =
-            self.runner.keeper.pending().any(|p| matches!(p, MirrorRecordPurpose::Consent { .. }));
+        let consistent = self.runner.record_writer.durable().lineage.copy.is_whole();
+        let pending = self
+            .runner
+            .record_writer
+            .pending()
+            .any(|p| matches!(p, MirrorRecordPurpose::Consent { .. }));
         let settled = !self.record_changes() && !consistent;
         // Without a witness the peer goes on beside a silent node, whose record is not changed
         // either. A node that cannot write its record must not hold the peer for longer.
@@ -75,43 +78,45 @@ impl Mirror {
         }
     }
 
-    fn judge(&self, claim: &Claim) -> ClaimVerdict {
+    fn judge(&self, claim: &Claim) -> ClaimDecision {
         if self.serving() {
-            return ClaimVerdict::RefusedServing;
+            return ClaimDecision::RefusedServing;
         }
         if !claim.promote {
-            return ClaimVerdict::Granted;
+            return ClaimDecision::Granted;
         }
         if matches!(self.mode, MirrorMode::Acquiring { .. })
             && self.proof.is_none()
             && self.settings.node < self.settings.peer
         {
-            return ClaimVerdict::RefusedServing;
+            return ClaimDecision::RefusedServing;
         }
         if claim.forced {
-            return ClaimVerdict::Granted;
+            return ClaimDecision::Granted;
         }
-        let Some(beat) = self.peer.beat.as_ref() else { return ClaimVerdict::RefusedLineage };
-        if beat.signature != self.settings.signature {
-            return ClaimVerdict::RefusedConfiguration;
+        let Some(summary) = self.peer.summary.as_ref() else {
+            return ClaimDecision::RefusedLineage;
+        };
+        if summary.signature != self.settings.signature {
+            return ClaimDecision::RefusedConfiguration;
         }
         let local = &self.lineage();
         let behind =
-            local.copy == CopyState::Consistent && beat.lineage.copy != CopyState::Consistent;
-        match compare(local, &beat.lineage) {
-            Relation::Same if behind => ClaimVerdict::RefusedLineage,
-            Relation::Same | Relation::RemoteNewer => ClaimVerdict::Granted,
-            _ if !self.settings.shape.replicated => ClaimVerdict::Granted,
+            local.copy == CopyState::Consistent && summary.lineage.copy != CopyState::Consistent;
+        match compare(local, &summary.lineage) {
+            Relation::Same if behind => ClaimDecision::RefusedLineage,
+            Relation::Same | Relation::RemoteNewer => ClaimDecision::Granted,
+            _ if !self.settings.procedure_options.replicated => ClaimDecision::Granted,
             // Writes that only this node holds cannot be read now: only an administrator may give
             // them up.
-            _ if self.misses_its_data() => ClaimVerdict::RefusedLineage,
+            _ if self.misses_its_data() => ClaimDecision::RefusedLineage,
             // This copy is not consistent, and the peer's is.
             _ if local.copy != CopyState::Consistent
-                && beat.lineage.copy == CopyState::Consistent =>
+                && summary.lineage.copy == CopyState::Consistent =>
             {
-                ClaimVerdict::Granted
+                ClaimDecision::Granted
             }
-            _ => ClaimVerdict::RefusedLineage,
+            _ => ClaimDecision::RefusedLineage,
         }
     }
 
@@ -120,7 +125,7 @@ impl Mirror {
     pub(super) fn consented(&mut self, nonce: u64, out: &mut Out<MirrorAction>) {
         // This node may have been promoted since the claim arrived.
         let verdict =
-            if self.serving() { ClaimVerdict::RefusedServing } else { ClaimVerdict::Granted };
+            if self.serving() { ClaimDecision::RefusedServing } else { ClaimDecision::Granted };
         out.push(MirrorAction::ClaimAnswer { nonce, verdict });
     }
 }

@@ -31,10 +31,10 @@ impl Mirror {
         generation: Generation,
         before: &[RecordChange],
     ) -> GenerationStart {
-        let defers = self.settings.shape.replicated
+        let defers = self.settings.procedure_options.replicated
             && generation.origin != Origin::Forced
             && before.iter().all(|change| matches!(change, RecordChange::Epoch(_)))
-            && self.runner.keeper.durable().lineage.copy.is_whole()
+            && self.runner.record_writer.durable().lineage.copy.is_whole()
             && self.peer_has_equal_copy()
             && !mutant::active(Mutant::GenerationBegunEarly);
         self.deferred = defers.then_some(DeferredGeneration::Unneeded(generation));
@@ -44,12 +44,12 @@ impl Mirror {
     /// Whether the peer is available and has the whole of this node's generation. Its copy may be
     /// outdated, because it has consented to this promotion.
     fn peer_has_equal_copy(&self) -> bool {
-        let own = &self.runner.keeper.durable().lineage;
+        let own = &self.runner.record_writer.durable().lineage;
         let is_equal = |theirs: &Lineage| {
             matches!(theirs.copy, CopyState::Consistent | CopyState::Outdated)
                 && compare(own, theirs) == Relation::Same
         };
-        self.peer_is_available() && self.beat().is_some_and(|beat| is_equal(&beat.lineage))
+        self.peer_is_available() && self.summary().is_some_and(|summary| is_equal(&summary.lineage))
     }
 
     /// Whether the peer can take over because nothing has been acknowledged since the promotion.
@@ -66,7 +66,7 @@ impl Mirror {
     pub(super) fn awaits_generation(&self) -> bool {
         match self.mode {
             MirrorMode::Promoting { .. } => self.deferred == Some(DeferredGeneration::Needed),
-            _ => self.link() == Some(SecondaryProgress::Orphaned),
+            _ => self.link() == Some(SecondaryProgress::PeerLost),
         }
     }
 
@@ -75,11 +75,11 @@ impl Mirror {
     pub(super) fn need_generation(&mut self, now: Instant) -> SecondaryProgress {
         if let Some(DeferredGeneration::Unneeded(generation)) = self.deferred {
             self.deferred = Some(DeferredGeneration::Needed);
-            self.orphaned_at = now;
-            self.after_proof(AwaitedProof::Solo(generation));
+            self.peer_lost_at = now;
+            self.after_proof(AwaitedProof::Standalone(generation));
         }
         match self.deferred {
-            Some(_) => SecondaryProgress::Orphaned,
+            Some(_) => SecondaryProgress::PeerLost,
             None => SecondaryProgress::Absent,
         }
     }

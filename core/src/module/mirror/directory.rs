@@ -79,7 +79,7 @@ impl Mirror {
             }
             (
                 DirectoryCheck::Foreign(text),
-                Decision::Wait(WaitReason::HalfCopied | WaitReason::PeerNotReady),
+                Decision::Wait(WaitReason::InconsistentCopy | WaitReason::PeerNotReady),
             ) => Decision::Wait(WaitReason::Volume(text.clone())),
             (_, decision) => decision,
         }
@@ -87,12 +87,12 @@ impl Mirror {
 
     /// History of this copy: the durable record, corrected by what this run of the daemon knows.
     pub(super) fn lineage(&self) -> Lineage {
-        let record = self.runner.keeper.durable();
+        let record = self.runner.record_writer.durable();
         let mut lineage = record.lineage.clone();
         if self.follows_live() {
             lineage = lineage.shown(true);
         } else if record.unflushed && lineage.copy == CopyState::Outdated {
-            lineage.copy = CopyState::Unsettled;
+            lineage.copy = CopyState::NotFlushed;
         }
         let absent = self.copy_is_out_of_reach() && !self.serving();
         if self.unfit && lineage.copy.is_whole() || absent && lineage.current.is_some() {
@@ -108,7 +108,7 @@ impl Mirror {
 
     /// Whether the record tells of a whole copy that the directories do not hold.
     pub(super) fn misses_its_data(&self) -> bool {
-        self.copy_is_out_of_reach() && self.runner.keeper.durable().lineage.copy.is_whole()
+        self.copy_is_out_of_reach() && self.runner.record_writer.durable().lineage.copy.is_whole()
     }
 
     fn copy_is_out_of_reach(&self) -> bool {

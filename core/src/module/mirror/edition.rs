@@ -55,13 +55,13 @@ pub(super) struct EditionWatch {
 impl Mirror {
     /// What heartbeats say.
     pub(super) fn editions(&self) -> Editions {
-        let durable = self.runner.keeper.durable().editions;
+        let durable = self.runner.record_writer.durable().editions;
         Editions { own: durable.own, peer: durable.peer.max(self.edition.heard) }
     }
 
     /// Whether the peer has heard a later edition of this node than its record has.
     pub(super) fn is_restored(&self) -> bool {
-        let record = self.runner.keeper.durable();
+        let record = self.runner.record_writer.durable();
         self.edition.echoed > record.editions.own
             && record.lineage.current.is_some()
             && !mutant::active(Mutant::SnapshotNotNoticed)
@@ -69,7 +69,7 @@ impl Mirror {
 
     /// Whether the peer tells an earlier edition than it has told before.
     pub(super) fn peer_is_restored(&self) -> bool {
-        let told = self.beat().map(|beat| beat.editions.map_or(0, |told| told.own));
+        let told = self.summary().map(|summary| summary.editions.map_or(0, |told| told.own));
         told.is_some_and(|told| told < self.editions().peer)
             && !mutant::active(Mutant::SnapshotNotNoticed)
     }
@@ -81,22 +81,24 @@ impl Mirror {
 
     /// Corrects the decision of a waiting node if one of the two nodes was restored.
     pub(super) fn minding_snapshots(&self, decision: Decision) -> Decision {
-        let own = &self.runner.keeper.durable().lineage;
-        let speaks = self.beat().is_some_and(|beat| beat.editions.is_some());
+        let own = &self.runner.record_writer.durable().lineage;
+        let speaks = self.summary().is_some_and(|summary| summary.editions.is_some());
         // This copy has writes that the peer has lost.
         let is_ahead = speaks && self.peer_is_restored() && own.copy != CopyState::Inconsistent;
-        let peer_has_served = self.beat().is_some_and(|beat| {
-            !beat.serving && !beat.wanting && compare(own, &beat.lineage) == Relation::RemoteNewer
+        let peer_has_served = self.summary().is_some_and(|summary| {
+            !summary.serving
+                && !summary.wanting
+                && compare(own, &summary.lineage) == Relation::RemoteNewer
         });
         match decision {
-            Decision::Wait(WaitReason::HalfCopied) if self.is_restored() => {
+            Decision::Wait(WaitReason::InconsistentCopy) if self.is_restored() => {
                 Decision::Wait(WaitReason::Volume(RESTORED.to_owned()))
             }
             // The primary runs on old data. Only an administrator may give this copy up: by
             // `second` here, or by having forced the primary.
-            Decision::Follow { generation, keep_aside } if is_ahead => {
-                if keep_aside.is_some() || self.search.requested == RequestedRole::Second {
-                    Decision::Follow { generation, keep_aside: own.current.or(keep_aside) }
+            Decision::Follow { generation, quarantine_as } if is_ahead => {
+                if quarantine_as.is_some() || self.search.requested == RequestedRole::Second {
+                    Decision::Follow { generation, quarantine_as: own.current.or(quarantine_as) }
                 } else {
                     Decision::Wait(WaitReason::Diverged)
                 }
@@ -110,7 +112,7 @@ impl Mirror {
 
     /// The editions of a pair whose copies have just become equal.
     pub(super) fn editions_in_sync(&mut self) -> RecordChange {
-        if self.beat().is_some_and(|beat| beat.editions.is_none()) {
+        if self.summary().is_some_and(|summary| summary.editions.is_none()) {
             (self.edition.heard, self.edition.echoed) = (0, 0);
             return RecordChange::ForgetEditions;
         }
@@ -120,7 +122,9 @@ impl Mirror {
 
     /// Takes the editions of the peer's latest heartbeat.
     pub(super) fn editions_heard(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let Some(told) = self.peer.beat.as_ref().and_then(|beat| beat.editions) else { return };
+        let Some(told) = self.peer.summary.as_ref().and_then(|summary| summary.editions) else {
+            return;
+        };
         let known = self.is_restored();
         self.edition.heard = self.edition.heard.max(told.own);
         self.edition.echoed = self.edition.echoed.max(told.peer);
@@ -128,10 +132,10 @@ impl Mirror {
             return;
         }
         self.notify(EventKind::Warning(RESTORED.to_owned()), out);
-        let own = &self.runner.keeper.durable().lineage;
+        let own = &self.runner.record_writer.durable().lineage;
         let forced = own.current.is_some_and(|current| current.origin == Origin::Forced)
             && !own.peer_in_sync;
-        let same = self.peer.beat.as_ref().map(|beat| compare(own, &beat.lineage));
+        let same = self.peer.summary.as_ref().map(|summary| compare(own, &summary.lineage));
         let reason = WaitReason::Volume(RESTORED.to_owned());
         match self.mode {
             MirrorMode::Secondary { data: FollowingProgress::Ready } => {
@@ -154,15 +158,16 @@ impl Mirror {
 
     /// Follows every input and every time-out: writes new editions down when that is due.
     pub(super) fn note_editions(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let idle = self.runner.keeper.pending().next().is_none();
-        let speaks = self.beat().is_some_and(|beat| beat.editions.is_some());
+        let idle = self.runner.record_writer.pending().next().is_none();
+        let speaks = self.summary().is_some_and(|summary| summary.editions.is_some());
         let runs = self.mode.follows() || self.link().is_some();
-        if !(idle && speaks && runs && self.settings.shape.replicated)
+        if !(idle && speaks && runs && self.settings.procedure_options.replicated)
             || now < self.edition.retry_at
         {
             return;
         }
-        let (durable, mut editions) = (self.runner.keeper.durable().editions, self.editions());
+        let (durable, mut editions) =
+            (self.runner.record_writer.durable().editions, self.editions());
         let role = self.link().map(|link| (self.mode.kind(), link, self.activity.position));
         let due = match (role, self.edition.last) {
             // A secondary keeps step with its primary, which knows when data change.

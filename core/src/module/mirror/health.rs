@@ -42,7 +42,7 @@ pub(super) enum AwaitedProof {
     /// The lease, in order to become primary.
     Promotion { generation: Generation, forced: bool },
     /// A generation without the secondary.
-    Solo(Generation),
+    Standalone(Generation),
 }
 
 /// When a resync last made progress.
@@ -134,8 +134,8 @@ impl Mirror {
                 matches!(self.mode, MirrorMode::Acquiring { .. } | MirrorMode::Resuming { .. }),
                 QuorumInput::Acquire { generation, forced },
             ),
-            Some(AwaitedProof::Solo(generation)) => {
-                (self.awaits_generation(), QuorumInput::CommitSolo(generation))
+            Some(AwaitedProof::Standalone(generation)) => {
+                (self.awaits_generation(), QuorumInput::CommitStandalone(generation))
             }
         };
         let proven = self.storage.is_proven() || mutant::active(Mutant::OutdatesWithoutProof);
@@ -171,7 +171,7 @@ impl Mirror {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
             // The start or the failback cannot succeed, and the disk is the cause to be named.
-            MirrorMode::Promoting { .. } | MirrorMode::Returning { .. } if data_failed => {
+            MirrorMode::Promoting { .. } | MirrorMode::FailingBack { .. } if data_failed => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
             MirrorMode::Acquiring { from: State::Second, .. } | MirrorMode::Secondary { .. }
@@ -196,11 +196,11 @@ impl Mirror {
     /// it is sick, the wait would only keep the application down.
     fn close_without_sick_secondary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let step = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
-        let has_left = |beat: &MirrorSummary| {
-            (beat.state, beat.phase) == (State::Second, Phase::Transient) && !beat.started
+        let has_left = |summary: &MirrorSummary| {
+            (summary.state, summary.phase) == (State::Second, Phase::Transient) && !summary.started
         };
         if matches!(step, Some(ProcedureStep::Volume(VolumeRequest::Close { clean: true })))
-            && self.beat().is_some_and(has_left)
+            && self.summary().is_some_and(has_left)
             && let Some(goal) = self.stop_goal.clone()
         {
             self.fence_to(now, goal, out);
@@ -250,16 +250,16 @@ impl Mirror {
     fn has_successor(&self) -> bool {
         let not_outdated = match self.link() {
             Some(SecondaryProgress::InSync) => true,
-            Some(SecondaryProgress::Orphaned) => self.proof.is_some(),
+            Some(SecondaryProgress::PeerLost) => self.proof.is_some(),
             _ => false,
         };
-        let own = &self.runner.keeper.durable().lineage;
+        let own = &self.runner.record_writer.durable().lineage;
         not_outdated
             && self.peer_is_available()
-            && self.beat().is_some_and(|beat| {
-                beat.failover
-                    && beat.lineage.copy == CopyState::Consistent
-                    && compare(own, &beat.lineage) == Relation::Same
+            && self.summary().is_some_and(|summary| {
+                summary.failover
+                    && summary.lineage.copy == CopyState::Consistent
+                    && compare(own, &summary.lineage) == Relation::Same
             })
     }
 
@@ -275,7 +275,7 @@ impl Mirror {
         let cut_off = activity.unreceived || self.peer.flow_is_down;
         if cut_off
             && activity.waited >= self.settings.storage.hold
-            && matches!(self.link(), Some(SecondaryProgress::Enlisted | SecondaryProgress::InSync))
+            && matches!(self.link(), Some(SecondaryProgress::CaughtUp | SecondaryProgress::InSync))
             && !mutant::active(Mutant::WaitsForSickSecondary)
         {
             self.lose_secondary(now, StateReason::SecondaryDoesNotAnswer, out);
@@ -284,7 +284,7 @@ impl Mirror {
 
     fn watch_resync(&mut self, now: Instant) {
         let copies = self.link().is_some_and(|link| link != SecondaryProgress::InSync)
-            && self.beat().is_some_and(|beat| beat.state == State::Second);
+            && self.summary().is_some_and(|summary| summary.state == State::Second);
         let begun = ResyncWatch { advanced_at: now, bytes_done_max: 0 };
         self.resync_watch = copies.then(|| self.resync_watch.unwrap_or(begun));
     }
@@ -313,8 +313,8 @@ impl Mirror {
             return None;
         }
         let is_held = self.awaits_generation()
-            && self.settings.shape.replicated
-            && now.since(self.orphaned_at) >= self.settings.storage.stall;
+            && self.settings.procedure_options.replicated
+            && now.since(self.peer_lost_at) >= self.settings.storage.stall;
         if is_held
             && self.settings.policy == PolicyKind::Lease
             && self.is_healthy()
@@ -345,10 +345,10 @@ impl Mirror {
     }
 
     fn replication_impediment(&self, now: Instant) -> Option<Impediment> {
-        let link = self.link().filter(|_| self.settings.shape.replicated)?;
+        let link = self.link().filter(|_| self.settings.procedure_options.replicated)?;
         let stall = self.settings.storage.stall;
         let held = match link {
-            SecondaryProgress::Orphaned => now.since(self.orphaned_at) >= stall,
+            SecondaryProgress::PeerLost => now.since(self.peer_lost_at) >= stall,
             _ => self.activity.waited >= stall,
         };
         if self.peer.alive && self.peer.flow_is_down && (held || link != SecondaryProgress::InSync)

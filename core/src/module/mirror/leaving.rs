@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode};
 use crate::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     event::{Actor, EventKind},
     machine::Out,
     module::runner::ModuleKind,
@@ -25,7 +25,7 @@ const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// An order to stop that is carried out a little later.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct DelayedStop {
-    order: ModuleOrder,
+    command: ModuleCommand,
     by: Actor,
     /// When it is carried out if the primary goes on.
     at: Instant,
@@ -38,20 +38,20 @@ impl Mirror {
     fn is_needed(&self) -> bool {
         matches!(self.mode, MirrorMode::Secondary { data: FollowingProgress::Ready })
             && self.runner.sequence.is_none()
-            && self.beat().is_some_and(|beat| beat.serving)
+            && self.summary().is_some_and(|summary| summary.serving)
     }
 
     /// Puts off an order to stop, if this node is needed. Returns whether it did.
     pub(super) fn stays(
         &mut self,
         now: Instant,
-        order: ModuleOrder,
+        command: ModuleCommand,
         by: &Actor,
         out: &mut Out<MirrorAction>,
     ) -> bool {
-        match order {
-            ModuleOrder::Stop | ModuleOrder::Shutdown if self.is_needed() => {}
-            ModuleOrder::Stop | ModuleOrder::Shutdown | ModuleOrder::ForceStop => {
+        match command {
+            ModuleCommand::Stop | ModuleCommand::Shutdown if self.is_needed() => {}
+            ModuleCommand::Stop | ModuleCommand::Shutdown | ModuleCommand::ForceStop => {
                 self.leaving = None;
                 return false;
             }
@@ -64,14 +64,14 @@ impl Mirror {
         let at = now + (self.settings.pulse / FAREWELL_PARTS).min(FAREWELL_MAX);
         let last = at + self.settings.scripts.nice_stop_timeout;
         let by = by.clone();
-        self.leaving.get_or_insert(DelayedStop { order, by, at, last });
+        self.leaving.get_or_insert(DelayedStop { command, by, at, last });
         true
     }
 
     /// When the stop that was put off is carried out, as things stand.
     pub(super) fn leaves_at(&self) -> Option<Instant> {
         let leaving = self.leaving.as_ref()?;
-        let stopping = self.beat().is_some_and(|beat| !beat.open);
+        let stopping = self.summary().is_some_and(|summary| !summary.open);
         Some(if self.is_needed() && stopping { leaving.last } else { leaving.at })
     }
 
@@ -81,12 +81,12 @@ impl Mirror {
         if self.is_needed() && self.leaves_at().is_none_or(|at| now < at) {
             return false;
         }
-        let Some(DelayedStop { order, by, .. }) = self.leaving.take() else { return false };
+        let Some(DelayedStop { command, by, .. }) = self.leaving.take() else { return false };
         // Something else may have begun or ended a stop meanwhile.
-        match (self.refusal(order), self.busy()) {
+        match (self.refusal(command), self.busy()) {
             (Some(_), _) => return false,
-            (None, true) => self.obey(now, order, by, out),
-            (None, false) => self.obey_now(now, order, by, out),
+            (None, true) => self.obey(now, command, by, out),
+            (None, false) => self.obey_now(now, command, by, out),
         }
         true
     }

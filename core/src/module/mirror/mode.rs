@@ -35,7 +35,7 @@ pub(super) enum MirrorMode {
         link: SecondaryProgress,
     },
     /// The source of the data without an application, until the peer is in sync and takes over.
-    Returning {
+    FailingBack {
         link: SecondaryProgress,
     },
     Joining,
@@ -87,7 +87,7 @@ pub(super) struct Admission {
     pub(super) again_at: Instant,
     pub(super) op: Option<OpId>,
     /// The order to go on without the secondary.
-    pub(super) solo_op: Option<OpId>,
+    pub(super) standalone_op: Option<OpId>,
 }
 
 /// Kinds of mode, for the table of transitions; the diagram is in `mirror.rs`.
@@ -101,7 +101,7 @@ pub(super) enum MirrorModeKind {
     Promoting,
     Primary,
     Restarting,
-    Returning,
+    FailingBack,
     Joining,
     Secondary,
     Stopping,
@@ -111,7 +111,7 @@ pub(super) enum MirrorModeKind {
 /// Every transition that can happen; any other is a bug of ours.
 const TRANSITIONS: &[(MirrorModeKind, &[MirrorModeKind])] = {
     use MirrorModeKind::{
-        Acquiring, Fencing, Joining, Primary, Promoting, Restarting, Resuming, Returning,
+        Acquiring, FailingBack, Fencing, Joining, Primary, Promoting, Restarting, Resuming,
         Secondary, Starting, Stopped, Stopping, Waiting,
     };
     &[
@@ -119,10 +119,10 @@ const TRANSITIONS: &[(MirrorModeKind, &[MirrorModeKind])] = {
         (Starting, &[Waiting, Stopping]),
         (Waiting, &[Waiting, Acquiring, Joining, Stopping]),
         (Acquiring, &[Waiting, Promoting, Stopping, Secondary]),
-        (Promoting, &[Primary, Returning, Stopping, Fencing]),
-        (Primary, &[Primary, Restarting, Returning, Stopping, Fencing]),
-        (Restarting, &[Restarting, Primary, Returning, Stopping, Fencing]),
-        (Returning, &[Returning, Stopping, Fencing]),
+        (Promoting, &[Primary, FailingBack, Stopping, Fencing]),
+        (Primary, &[Primary, Restarting, FailingBack, Stopping, Fencing]),
+        (Restarting, &[Restarting, Primary, FailingBack, Stopping, Fencing]),
+        (FailingBack, &[FailingBack, Stopping, Fencing]),
         (Joining, &[Secondary, Stopping]),
         (Secondary, &[Secondary, Joining, Acquiring, Stopping]),
         (Stopping, &[Stopped, Waiting, Starting, Stopping, Fencing]),
@@ -146,7 +146,7 @@ impl MirrorMode {
     pub(super) fn role(&self) -> State {
         match self {
             Self::Stopped => State::Stop,
-            Self::Starting | Self::Waiting(_) | Self::Returning { .. } => State::Wait,
+            Self::Starting | Self::Waiting(_) | Self::FailingBack { .. } => State::Wait,
             Self::Joining | Self::Secondary { .. } => State::Second,
             Self::Primary { link } | Self::Restarting { link } => link.role(),
             Self::Resuming { .. } => State::Alone,
@@ -173,7 +173,7 @@ impl MirrorMode {
     /// How far the secondary is, if this node is a source that lets one in.
     pub(super) fn source_link(&self) -> Option<SecondaryProgress> {
         match self {
-            Self::Primary { link } | Self::Restarting { link } | Self::Returning { link } => {
+            Self::Primary { link } | Self::Restarting { link } | Self::FailingBack { link } => {
                 Some(*link)
             }
             _ => None,
@@ -195,7 +195,7 @@ impl MirrorMode {
                 let behind = *data != FollowingProgress::Ready;
                 RefusedRepairs { restart: behind, swap: behind }
             }
-            Self::Returning { .. } => RefusedRepairs { restart: true, swap: true },
+            Self::FailingBack { .. } => RefusedRepairs { restart: true, swap: true },
             _ => RefusedRepairs::default(),
         }
     }
@@ -210,7 +210,7 @@ impl MirrorMode {
             Self::Promoting { .. } => MirrorModeKind::Promoting,
             Self::Primary { .. } => MirrorModeKind::Primary,
             Self::Restarting { .. } => MirrorModeKind::Restarting,
-            Self::Returning { .. } => MirrorModeKind::Returning,
+            Self::FailingBack { .. } => MirrorModeKind::FailingBack,
             Self::Joining => MirrorModeKind::Joining,
             Self::Secondary { .. } => MirrorModeKind::Secondary,
             Self::Stopping { .. } => MirrorModeKind::Stopping,
@@ -227,11 +227,11 @@ pub(super) enum SecondaryProgress {
     /// The secondary is being resynchronised.
     Admitted,
     /// The secondary holds everything and barriers wait for it; that is not yet on record.
-    Enlisted,
+    CaughtUp,
     /// It is on record that the secondary holds everything.
     InSync,
     /// The secondary is lost. Barriers wait until a generation without it is on record.
-    Orphaned,
+    PeerLost,
 }
 
 impl SecondaryProgress {
@@ -252,7 +252,7 @@ pub(super) struct StoppingSecondary {
 impl StoppingSecondary {
     /// Whether barriers of the application wait for the secondary.
     pub(super) fn binds(self) -> bool {
-        matches!(self.link, SecondaryProgress::Enlisted | SecondaryProgress::InSync)
+        matches!(self.link, SecondaryProgress::CaughtUp | SecondaryProgress::InSync)
     }
 
     /// The secondary is lost: barriers wait for it until `at` at most.

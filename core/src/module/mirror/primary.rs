@@ -7,7 +7,7 @@ use super::{
     health::AwaitedProof, mode::StoppingSecondary, trouble::PATIENT_PERIOD,
 };
 use crate::{
-    effect::{AddressRequest, Effect, ModuleOrder, VolumeRequest},
+    effect::{AddressRequest, Effect, ModuleCommand, VolumeRequest},
     event::{Actor, Cause, EventKind, ModuleAction},
     generation::{CopyState, Generation, Origin, Relation, compare},
     machine::Out,
@@ -73,7 +73,7 @@ impl Mirror {
         let before = self.shown().0;
         let to = match self.mode {
             MirrorMode::Restarting { .. } => MirrorMode::Restarting { link },
-            MirrorMode::Returning { .. } => MirrorMode::Returning { link },
+            MirrorMode::FailingBack { .. } => MirrorMode::FailingBack { link },
             _ => MirrorMode::Primary { link },
         };
         self.transition(now, to, reason, out);
@@ -85,24 +85,25 @@ impl Mirror {
 
     /// A heartbeat of the peer arrived while this node is primary.
     pub(super) fn secondary_heard(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let (Some(link), Some(beat)) = (self.link(), self.beat()) else { return };
-        if beat.serving {
+        let (Some(link), Some(summary)) = (self.link(), self.summary()) else { return };
+        if summary.serving {
             return self.met_primary(now, out);
         }
-        let follows = beat.state == State::Second;
-        let ready = follows && beat.phase == Phase::Ready;
-        let same = compare(&self.runner.keeper.durable().lineage, &beat.lineage) == Relation::Same
-            && beat.lineage.copy == CopyState::Consistent
-            && beat.lineage.peer_in_sync;
+        let follows = summary.state == State::Second;
+        let ready = follows && summary.phase == Phase::Ready;
+        let same = compare(&self.runner.record_writer.durable().lineage, &summary.lineage)
+            == Relation::Same
+            && summary.lineage.copy == CopyState::Consistent
+            && summary.lineage.peer_in_sync;
         // Marks cover every difference only between copies with a common history.
         let related = matches!(
-            compare(&self.runner.keeper.durable().lineage, &beat.lineage),
+            compare(&self.runner.record_writer.durable().lineage, &summary.lineage),
             Relation::Same | Relation::LocalNewer
-        ) && beat.lineage.current.is_some();
-        let full = beat.full_resync || self.full_resync || !related || self.must_compare_all();
-        let swap = beat.swap_wanted && !matches!(self.mode, MirrorMode::Returning { .. });
+        ) && summary.lineage.current.is_some();
+        let full = summary.full_resync || self.full_resync || !related || self.must_compare_all();
+        let swap = summary.swap_wanted && !matches!(self.mode, MirrorMode::FailingBack { .. });
         // The peer says that it left or is sick, so barriers need not wait for a whole time-out.
-        if (matches!(beat.state, State::Stop | State::Wait) || !beat.started)
+        if (matches!(summary.state, State::Stop | State::Wait) || !summary.started)
             && let Some(parting) = self.parting()
         {
             parting.ends_by(now + PARTED);
@@ -111,12 +112,12 @@ impl Mirror {
             SecondaryProgress::Absent if follows && !ready && now >= self.admission.again_at => {
                 self.admit(now, full, out)
             }
-            SecondaryProgress::Absent if ready && !self.settings.shape.replicated => {
+            SecondaryProgress::Absent if ready && !self.settings.procedure_options.replicated => {
                 self.persist(vec![RecordChange::PeerInSync], MirrorRecordPurpose::InSync, out);
             }
-            SecondaryProgress::Enlisted if same && ready => {
+            SecondaryProgress::CaughtUp if same && ready => {
                 let pending =
-                    self.runner.keeper.pending().any(|p| *p == MirrorRecordPurpose::InSync);
+                    self.runner.record_writer.pending().any(|p| *p == MirrorRecordPurpose::InSync);
                 if !pending {
                     let changes = vec![RecordChange::PeerInSync, self.editions_in_sync()];
                     self.persist(changes, MirrorRecordPurpose::InSync, out);
@@ -131,7 +132,9 @@ impl Mirror {
     }
 
     fn admit(&mut self, now: Instant, full: bool, out: &mut Out<MirrorAction>) {
-        if !self.settings.shape.replicated || self.admission.solo_op.is_some() || !self.is_healthy()
+        if !self.settings.procedure_options.replicated
+            || self.admission.standalone_op.is_some()
+            || !self.is_healthy()
         {
             return;
         }
@@ -148,7 +151,7 @@ impl Mirror {
     pub(super) fn admitted_not(&mut self, now: Instant, error: &str, out: &mut Out<MirrorAction>) {
         if self.link() == Some(SecondaryProgress::Admitted) {
             self.trouble(error, out);
-            self.set_link(now, SecondaryProgress::Absent, error.into(), out);
+            self.set_link(now, SecondaryProgress::Absent, StateReason::Told(error.to_owned()), out);
             self.admission.again_at = now + PATIENT_PERIOD;
         }
     }
@@ -161,15 +164,15 @@ impl Mirror {
         bytes_copied: u64,
         out: &mut Out<MirrorAction>,
     ) {
-        // After `Solo` the target may come back before it is admitted anew.
+        // After `Standalone` the target may come back before it is admitted anew.
         if !matches!(self.link(), Some(SecondaryProgress::Admitted | SecondaryProgress::Absent))
-            || self.runner.keeper.durable().lineage.current != Some(generation)
+            || self.runner.record_writer.durable().lineage.current != Some(generation)
         {
             return;
         }
         self.notify(EventKind::ResyncEnded { target: false, bytes_copied }, out);
         self.full_resync = false;
-        self.set_link(now, SecondaryProgress::Enlisted, StateReason::SecondaryHoldsEverything, out);
+        self.set_link(now, SecondaryProgress::CaughtUp, StateReason::SecondaryHoldsEverything, out);
         if self.peer.alive {
             self.secondary_heard(now, out);
         } else {
@@ -179,11 +182,11 @@ impl Mirror {
 
     /// It is durable here that the peer may be in sync: tell the witness.
     pub(super) fn in_sync(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let lineage = &self.runner.keeper.durable().lineage;
+        let lineage = &self.runner.record_writer.durable().lineage;
         let (Some(generation), true) = (lineage.current, lineage.peer_in_sync) else { return };
         match self.link() {
-            Some(SecondaryProgress::Enlisted) => {}
-            Some(SecondaryProgress::Absent) if !self.settings.shape.replicated => {}
+            Some(SecondaryProgress::CaughtUp) => {}
+            Some(SecondaryProgress::Absent) if !self.settings.procedure_options.replicated => {}
             _ => return,
         }
         out.push(MirrorAction::Quorum(quorum::QuorumInput::RecordBoth(generation)));
@@ -205,9 +208,9 @@ impl Mirror {
                 self.set_link(now, SecondaryProgress::Absent, reason, out);
             }
             // Wait for a while: if the application ends before, the two copies are equal.
-            Some(SecondaryProgress::Enlisted | SecondaryProgress::InSync) => match self.parting() {
+            Some(SecondaryProgress::CaughtUp | SecondaryProgress::InSync) => match self.parting() {
                 Some(parting) => drop(parting.ends.get_or_insert(now + timeout)),
-                None => self.orphaned(now, reason, out),
+                None => self.peer_lost(now, reason, out),
             },
             _ => {}
         }
@@ -222,26 +225,26 @@ impl Mirror {
         let closes = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
         let closes = matches!(closes, Some(ProcedureStep::Volume(VolumeRequest::Close { .. })));
         if !closes && self.parting().is_some() {
-            self.orphaned(now, StateReason::SecondaryLeft, out);
+            self.peer_lost(now, StateReason::SecondaryLeft, out);
         }
     }
 
-    fn orphaned(&mut self, now: Instant, reason: StateReason, out: &mut Out<MirrorAction>) {
+    fn peer_lost(&mut self, now: Instant, reason: StateReason, out: &mut Out<MirrorAction>) {
         self.notify(EventKind::ReplicationLost { reason: reason.to_string() }, out);
         let by = match reason {
             StateReason::NoHeartbeat => Actor::NoHeartbeat,
             _ => Actor::Automatic,
         };
         self.notify(EventKind::ActionCalled { action: ModuleAction::Alone, by }, out);
-        self.set_link(now, SecondaryProgress::Orphaned, reason, out);
-        self.orphaned_at = now;
-        let generation = self.new_generation(Origin::Solo);
-        if mutant::active(Mutant::SoloBeforeCommit) {
+        self.set_link(now, SecondaryProgress::PeerLost, reason, out);
+        self.peer_lost_at = now;
+        let generation = self.new_generation(Origin::Standalone);
+        if mutant::active(Mutant::StandaloneBeforeCommit) {
             return self.committed(now, generation, out);
         }
         // Barriers may complete without the peer only once the quorum has the new generation on
         // record. The stream may have ended because this node's own disk has failed.
-        self.after_proof(AwaitedProof::Solo(generation));
+        self.after_proof(AwaitedProof::Standalone(generation));
     }
 
     /// It is on record that this node alone holds the generation.
@@ -254,7 +257,7 @@ impl Mirror {
         if self.awaits_generation() {
             self.persist(
                 vec![RecordChange::Advance(generation)],
-                MirrorRecordPurpose::Solo(generation),
+                MirrorRecordPurpose::Standalone(generation),
                 out,
             );
         } else {
@@ -263,7 +266,7 @@ impl Mirror {
     }
 
     /// The new generation is durable: barriers of the application need the peer no more.
-    pub(super) fn went_solo(
+    pub(super) fn went_standalone(
         &mut self,
         now: Instant,
         generation: Generation,
@@ -277,9 +280,9 @@ impl Mirror {
         if !deferred {
             self.admission.again_at = now + FOLLOW_PERIOD;
         }
-        if self.settings.shape.replicated {
-            let op = self.volume(VolumeRequest::Solo { generation }, out);
-            self.admission.solo_op = Some(op);
+        if self.settings.procedure_options.replicated {
+            let op = self.volume(VolumeRequest::Standalone { generation }, out);
+            self.admission.standalone_op = Some(op);
         }
         if self.link().is_some() {
             let reason =
@@ -305,9 +308,9 @@ impl Mirror {
     /// Another primary is heard. Under a lease, whoever has lost its right is stopping already.
     fn met_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         use crate::quorum::policy::PolicyKind;
-        let Some(beat) = self.beat().filter(|b| b.open) else { return };
-        let local = &self.runner.keeper.durable().lineage;
-        match compare(local, &beat.lineage) {
+        let Some(summary) = self.summary().filter(|b| b.open) else { return };
+        let local = &self.runner.record_writer.durable().lineage;
+        match compare(local, &summary.lineage) {
             // The peer has taken over unnoticed: this node may be a virtual machine that was
             // paused, and its clock with it.
             Relation::RemoteNewer => {
@@ -321,7 +324,7 @@ impl Mirror {
         if self.settings.policy == PolicyKind::Lease || self.runner.sequence.is_some() {
             return;
         }
-        if stays(self.settings.node, local, self.settings.peer, &beat.lineage) {
+        if stays(self.settings.node, local, self.settings.peer, &summary.lineage) {
             return;
         }
         self.notify(EventKind::SplitBrain { stays: false }, out);
@@ -344,7 +347,7 @@ impl Mirror {
             MirrorMode::Promoting { .. }
                 | MirrorMode::Primary { .. }
                 | MirrorMode::Restarting { .. }
-                | MirrorMode::Returning { .. }
+                | MirrorMode::FailingBack { .. }
                 | MirrorMode::Resuming { .. }
                 | MirrorMode::Stopping { .. }
         ) {
@@ -386,7 +389,7 @@ impl Mirror {
     /// Removes at once whatever serves: data path, address, application.
     pub(super) fn clean(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let module = self.settings.module;
-        if self.settings.shape.replicated {
+        if self.settings.procedure_options.replicated {
             let op = self.volume(VolumeRequest::Fence, out);
             self.blockable.insert(op, now);
             self.fencing.insert(op);
@@ -431,25 +434,25 @@ impl Mirror {
             StateReason::StoppedBy(by) => by.clone(),
             _ => Actor::Administrator,
         };
-        let then = |order| {
-            self.runner.pending.get_or_insert(DeferredRequest::Order(order, by));
+        let then = |command| {
+            self.runner.pending.get_or_insert(DeferredRequest::Command(command, by));
             Goal::Waiting(WaitReason::Transition)
         };
         let goal = match goal {
             StopGoal::Wait(reason) => Goal::Waiting(reason),
             StopGoal::Yield => Goal::Yielded,
-            StopGoal::Stop => then(ModuleOrder::Stop),
-            StopGoal::Shutdown => then(ModuleOrder::Shutdown),
-            StopGoal::StartAgain => then(ModuleOrder::StopStart),
+            StopGoal::Stop => then(ModuleCommand::Stop),
+            StopGoal::Shutdown => then(ModuleCommand::Shutdown),
+            StopGoal::StartAgain => then(ModuleCommand::StopStart),
         };
-        self.begin(now, procedure::after_fence(self.settings.shape, from, goal), out);
+        self.begin(now, procedure::after_fence(self.settings.procedure_options, from, goal), out);
     }
 }
 
 /// What is shown while a fence is under way.
 fn fence_reason(goal: &StopGoal) -> StateReason {
     match goal {
-        StopGoal::Wait(WaitReason::Fenced) => StateReason::RightLost,
+        StopGoal::Wait(WaitReason::Fenced) => StateReason::LeaseLost,
         goal => goal.reason(),
     }
 }

@@ -31,13 +31,14 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         self.runner.start_after_cleaning = Some(start);
-        let record = self.runner.keeper.durable();
+        let record = self.runner.record_writer.durable();
         self.is_stop_owed |= record.started && record.was_primary;
         if start && !record.started {
             // `boot="on"` tries the application again.
             self.failback = None;
         }
-        let whole = record.lineage.copy == CopyState::Consistent || !self.settings.shape.replicated;
+        let whole = record.lineage.copy == CopyState::Consistent
+            || !self.settings.procedure_options.replicated;
         let entitled = record.started && record.was_primary && whole;
         let Some(until) = running.filter(|until| {
             entitled && *until > now && self.runner.may_resume(ScriptName::StartPrim)
@@ -69,7 +70,7 @@ impl Mirror {
         let is_started = match self.mode {
             MirrorMode::Primary { .. } => true,
             MirrorMode::Restarting { .. }
-            | MirrorMode::Returning { .. }
+            | MirrorMode::FailingBack { .. }
             | MirrorMode::Fencing { .. }
             | MirrorMode::Stopping { from: State::Alone | State::Prim, .. } => false,
             _ => return,
@@ -82,7 +83,10 @@ impl Mirror {
     /// Whether stop scripts must wait for that note. A daemon cannot start on a sick state disk, so
     /// nothing waits for one.
     pub(super) fn awaits_note(&self) -> bool {
-        self.runner.keeper.pending().any(|purpose| *purpose == MirrorRecordPurpose::Application)
+        self.runner
+            .record_writer
+            .pending()
+            .any(|purpose| *purpose == MirrorRecordPurpose::Application)
             && self.storage.health_of(StorageTarget::StateDisk) == StorageHealth::Healthy
     }
 
@@ -105,14 +109,14 @@ impl Mirror {
     pub(super) fn resume(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Resuming { generation: None, until } = self.mode else { return };
         self.evaluate_at = Some(until);
-        if self.beat().is_some_and(|b| b.serving) {
+        if self.summary().is_some_and(|b| b.serving) {
             return self.fence(now, out);
         }
-        let generation = self.new_generation(Origin::Solo);
+        let generation = self.new_generation(Origin::Standalone);
         let mode = MirrorMode::Resuming { generation: Some(generation), until };
         self.transition(now, mode, StateReason::AsksForQuorum, out);
         out.push(MirrorAction::Quorum(quorum::QuorumInput::Unbound));
-        let forced = !self.settings.shape.replicated;
+        let forced = !self.settings.procedure_options.replicated;
         self.after_proof(AwaitedProof::Promotion { generation, forced });
     }
 
@@ -133,7 +137,7 @@ impl Mirror {
             StateReason::GoesOnAfterRestart,
             out,
         );
-        let sequence = procedure::resume(self.settings.shape, before, generation);
+        let sequence = procedure::resume(self.settings.procedure_options, before, generation);
         self.begin(now, sequence, out);
     }
 }

@@ -25,10 +25,10 @@ impl Mirror {
         &mut self,
         now: Instant,
         generation: Generation,
-        keep_aside: Option<Generation>,
+        quarantine_as: Option<Generation>,
         out: &mut Out<MirrorAction>,
     ) {
-        if keep_aside.is_some_and(|given_up| given_up != generation) {
+        if quarantine_as.is_some_and(|given_up| given_up != generation) {
             self.notify(EventKind::SplitBrain { stays: false }, out);
         }
         self.notify(
@@ -42,8 +42,13 @@ impl Mirror {
         self.edition.compares_all = full;
         self.notify(EventKind::ResyncStarted { target: true, full }, out);
         let source = self.settings.peer;
-        let mut sequence =
-            procedure::follow(self.settings.shape, source, generation, keep_aside, full);
+        let mut sequence = procedure::follow(
+            self.settings.procedure_options,
+            source,
+            generation,
+            quarantine_as,
+            full,
+        );
         if self.has_leftovers() {
             sequence = procedure::after_repeated_stop(sequence);
         }
@@ -53,7 +58,7 @@ impl Mirror {
     /// The data path then marks everything before it connects. The heartbeat tells the primary too,
     /// but the stream may overtake it and be let in on the last admission.
     fn needs_full_resync(&self) -> bool {
-        let has_no_history = self.runner.keeper.durable().lineage.current.is_none();
+        let has_no_history = self.runner.record_writer.durable().lineage.current.is_none();
         self.full_resync || has_no_history || self.must_compare_all()
     }
 
@@ -66,7 +71,8 @@ impl Mirror {
             StateReason::Resynchronising,
             out,
         );
-        if !self.settings.shape.replicated || mutant::active(Mutant::ConsistentTooEarly) {
+        if !self.settings.procedure_options.replicated || mutant::active(Mutant::ConsistentTooEarly)
+        {
             self.adopt(now, out);
         }
         self.recheck_primary(now, out);
@@ -80,8 +86,9 @@ impl Mirror {
         else {
             return;
         };
-        let Some(beat) = self.beat() else { return };
-        let Some(generation) = beat.lineage.current.filter(|_| beat.open && self.is_healthy())
+        let Some(summary) = self.summary() else { return };
+        let Some(generation) =
+            summary.lineage.current.filter(|_| summary.open && self.is_healthy())
         else {
             self.following.again_at = Some(now + FOLLOW_PERIOD);
             return;
@@ -108,7 +115,7 @@ impl Mirror {
         let MirrorMode::Secondary { data: FollowingProgress::Following } = self.mode else {
             return;
         };
-        let current = self.peer.beat.as_ref().and_then(|b| b.lineage.current);
+        let current = self.peer.summary.as_ref().and_then(|b| b.lineage.current);
         // The primary has begun another generation meanwhile: resynchronise again.
         let too_little = self.must_compare_all() && !self.edition.compares_all;
         if self.outdated || current != Some(generation) || too_little {
@@ -120,13 +127,14 @@ impl Mirror {
     }
 
     fn adopt(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let Some(beat) = self.peer.beat.as_ref() else { return };
+        let Some(summary) = self.peer.summary.as_ref() else { return };
         let mut changes =
-            vec![RecordChange::Adopt(beat.lineage.clone()), RecordChange::WasPrimary(false)];
+            vec![RecordChange::Adopt(summary.lineage.clone()), RecordChange::WasPrimary(false)];
         changes.push(self.editions_in_sync());
-        let on_receipt = self.settings.shape.replicated && self.settings.shape.on_receipt;
+        let on_receipt = self.settings.procedure_options.replicated
+            && self.settings.procedure_options.on_receipt;
         if on_receipt && !mutant::active(Mutant::MemoryCountsAsDisk) {
-            changes.push(RecordChange::Unsettled);
+            changes.push(RecordChange::NotFlushed);
         }
         self.settled = false;
         self.transition(
@@ -186,7 +194,7 @@ impl Mirror {
                 self.transition(
                     now,
                     MirrorMode::Secondary { data: FollowingProgress::Detached },
-                    reason.into(),
+                    StateReason::Told(reason.to_owned()),
                     out,
                 );
                 self.recheck_primary(now, out);
@@ -209,9 +217,9 @@ impl Mirror {
     /// Makes it durable that this copy is not fit to take over; repeated until it is.
     pub(super) fn record_unfit(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.unfit_at = None;
-        if self.unfit && self.runner.keeper.durable().lineage.copy.is_whole() {
+        if self.unfit && self.runner.record_writer.durable().lineage.copy.is_whole() {
             self.unfit_at = Some(now + FOLLOW_PERIOD);
-            if !self.runner.keeper.pending().any(|p| *p == MirrorRecordPurpose::Unfit) {
+            if !self.runner.record_writer.pending().any(|p| *p == MirrorRecordPurpose::Unfit) {
                 self.persist(vec![RecordChange::Inconsistent], MirrorRecordPurpose::Unfit, out);
             }
         }
@@ -231,15 +239,15 @@ impl Mirror {
         if self.stop_if_due(now, out) {
             return;
         }
-        let Some(beat) = self.beat() else { return };
-        if !beat.serving {
+        let Some(summary) = self.summary() else { return };
+        if !summary.serving {
             return self.primary_gone(now, Actor::RemoteStop, out);
         }
         if data == FollowingProgress::Adopting {
             return;
         }
-        let relation = compare(&self.runner.keeper.durable().lineage, &beat.lineage);
-        let (open, is_counted) = (beat.open, beat.lineage.peer_in_sync);
+        let relation = compare(&self.runner.record_writer.durable().lineage, &summary.lineage);
+        let (open, is_counted) = (summary.open, summary.lineage.peer_in_sync);
         match data {
             // The primary went on without this copy.
             FollowingProgress::Ready | FollowingProgress::Detached
@@ -278,19 +286,19 @@ impl Mirror {
             return;
         }
         self.following.swap_until = None;
-        let record = self.runner.keeper.durable();
+        let record = self.runner.record_writer.durable();
         let usable = self.lineage().copy == CopyState::Consistent
             || mutant::active(Mutant::OutdatedMayPromote);
         let usable = usable && !self.outdated;
         let ready = matches!(data, FollowingProgress::Ready | FollowingProgress::Detached);
         if !(usable && ready) {
             let reason = match record.lineage.copy {
-                CopyState::Inconsistent => WaitReason::HalfCopied,
+                CopyState::Inconsistent => WaitReason::InconsistentCopy,
                 _ => WaitReason::NotUpToDate,
             };
             return self.stop_to(now, &StopGoal::Wait(reason), false, out);
         }
-        let swapping = self.beat().is_some_and(|b| b.yielding);
+        let swapping = self.summary().is_some_and(|b| b.yielding);
         if !self.settings.failover && !swapping {
             self.search.failover_off = true;
             self.notify(

@@ -24,7 +24,7 @@ pub struct MirrorSettings {
     pub peer_name: String,
     /// Digest of the configuration.
     pub signature: u64,
-    pub shape: MirrorProcedureOptions,
+    pub procedure_options: MirrorProcedureOptions,
     pub scripts: ScriptSettings,
     pub addresses: Vec<VirtualIp>,
     /// `failover=`.
@@ -56,7 +56,8 @@ pub enum PreferredPrimary {
 
 impl MirrorSettings {
     pub fn new(
-        (module, setup): (ModuleId, &ModuleSetup),
+        module: ModuleId,
+        setup: &ModuleSetup,
         cluster: &ClusterConfig,
         node: NodeId,
     ) -> Self {
@@ -87,7 +88,7 @@ impl MirrorSettings {
             peer,
             peer_name: cluster.name_of(peer).to_owned(),
             signature: setup.signature,
-            shape: MirrorProcedureOptions {
+            procedure_options: MirrorProcedureOptions {
                 replicated: config.rfs.is_some(),
                 on_receipt: config
                     .rfs

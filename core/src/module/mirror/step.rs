@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     checks::ModuleCall,
-    effect::{Effect, ModuleOrder, Outcome, ScriptName, VolumeRequest},
+    effect::{Effect, ModuleCommand, Outcome, ScriptName, VolumeRequest},
     event::{Actor, EventKind, ModuleAction},
     generation::{CopyState, Generation},
     ids::OpId,
@@ -19,7 +19,7 @@ use crate::{
         sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
     },
     quorum::{self, policy::PolicyKind},
-    status::{OrderRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
+    status::{CommandRefusal, Phase, State, StateReason, VirtualIp, WaitReason},
     time::Instant,
 };
 
@@ -53,12 +53,18 @@ impl ModuleKind for Mirror {
             || matches!(self.mode, MirrorMode::Fencing { .. } | MirrorMode::Resuming { .. })
     }
 
-    fn refusal(&self, order: ModuleOrder) -> Option<OrderRefusal> {
-        self.refusal(order)
+    fn refusal(&self, command: ModuleCommand) -> Option<CommandRefusal> {
+        self.refusal(command)
     }
 
-    fn obey(&mut self, now: Instant, order: ModuleOrder, by: Actor, out: &mut Out<MirrorAction>) {
-        self.obey(now, order, by, out);
+    fn obey(
+        &mut self,
+        now: Instant,
+        command: ModuleCommand,
+        by: Actor,
+        out: &mut Out<MirrorAction>,
+    ) {
+        self.obey(now, command, by, out);
     }
 
     fn wait(&mut self, now: Instant, call: ModuleCall, out: &mut Out<MirrorAction>) {
@@ -87,10 +93,10 @@ impl ModuleKind for Mirror {
     ) -> Option<Awaited> {
         match step {
             ProcedureStep::Volume(request) => {
-                Some(Awaited::Order(self.volume(request.clone(), out)))
+                Some(Awaited::Command(self.volume(request.clone(), out)))
             }
             ProcedureStep::Commit(generation) => {
-                out.push(MirrorAction::Quorum(quorum::QuorumInput::CommitSolo(*generation)));
+                out.push(MirrorAction::Quorum(quorum::QuorumInput::CommitStandalone(*generation)));
                 Some(Awaited::Commit)
             }
             ProcedureStep::AwaitNote => self.awaits_note().then_some(Awaited::Note),
@@ -217,8 +223,8 @@ impl Mirror {
         outcome: Outcome,
         out: &mut Out<MirrorAction>,
     ) {
-        let ProcedureRunner { keeper, ops, .. } = &mut self.runner;
-        if let Some(purpose) = keeper.completed(op, outcome == Outcome::Done, ops, out) {
+        let ProcedureRunner { record_writer, ops, .. } = &mut self.runner;
+        if let Some(purpose) = record_writer.completed(op, outcome == Outcome::Done, ops, out) {
             return self.recorded(now, purpose, outcome, out);
         }
         let was_full = self.storage.lack_of_room().is_some();
@@ -241,8 +247,8 @@ impl Mirror {
             }
             return;
         }
-        if self.admission.solo_op == Some(op) {
-            self.admission.solo_op = None;
+        if self.admission.standalone_op == Some(op) {
+            self.admission.standalone_op = None;
             return;
         }
         if self.admission.op == Some(op) {
@@ -252,7 +258,7 @@ impl Mirror {
             }
             return;
         }
-        self.awaited(now, Awaited::Order(op), outcome, out);
+        self.awaited(now, Awaited::Command(op), outcome, out);
     }
 
     /// A change of the record is durable, or cannot be.
@@ -270,8 +276,10 @@ impl Mirror {
         match purpose {
             MirrorRecordPurpose::Step => self.awaited(now, Awaited::Record, outcome, out),
             // A primary that cannot write its record must not go on as if it had.
-            MirrorRecordPurpose::Solo(_) if !ok => self.fence(now, out),
-            MirrorRecordPurpose::Solo(generation) => self.went_solo(now, generation, out),
+            MirrorRecordPurpose::Standalone(_) if !ok => self.fence(now, out),
+            MirrorRecordPurpose::Standalone(generation) => {
+                self.went_standalone(now, generation, out)
+            }
             MirrorRecordPurpose::Adopt if !ok => self.adopted_not(now, out),
             MirrorRecordPurpose::Adopt => self.adopted(now, out),
             MirrorRecordPurpose::InSync if ok => self.in_sync(now, out),
@@ -359,8 +367,8 @@ impl Mirror {
             return self.notify(EventKind::Failure(text), out);
         }
         self.settled |= self.mode.role() == State::Second;
-        let record = self.runner.keeper.durable();
-        if self.settled && (record.lineage.copy == CopyState::Unsettled || record.unflushed) {
+        let record = self.runner.record_writer.durable();
+        if self.settled && (record.lineage.copy == CopyState::NotFlushed || record.unflushed) {
             self.persist(vec![RecordChange::Settled], MirrorRecordPurpose::Note, out);
         }
     }
@@ -371,7 +379,7 @@ impl Mirror {
 
     fn begun(&self) -> Option<Generation> {
         if matches!(self.mode, MirrorMode::Promoting { .. }) && self.deferred.is_none() {
-            self.runner.keeper.durable().lineage.current
+            self.runner.record_writer.durable().lineage.current
         } else {
             None
         }
@@ -421,7 +429,7 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         let goal = StopGoal::Wait(reason);
-        let sequence = procedure::stop(self.settings.shape, from, &goal, false);
+        let sequence = procedure::stop(self.settings.procedure_options, from, &goal, false);
         self.transition(now, MirrorMode::Stopping { parting: None, from }, why, out);
         self.begin(now, sequence, out);
     }
@@ -449,7 +457,7 @@ impl Mirror {
                 self.failback_begins(now);
                 if matches!(self.mode, MirrorMode::Promoting { .. }) {
                     self.promotion = PromotionStage::None;
-                    self.begin_returning(now, SecondaryProgress::Absent, out);
+                    self.begin_failback(now, SecondaryProgress::Absent, out);
                 }
                 self.secondary_heard(now, out);
             }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::{FOLLOW_PERIOD, Mirror, MirrorAction, MirrorMode};
 use crate::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     event::EventKind,
     machine::Out,
     module::{procedure::StopGoal, runner::ModuleKind},
     quorum,
-    status::{KeptAside, State, WaitReason},
+    status::{QuarantinedFiles, State, StateReason, WaitReason},
     time::Instant,
 };
 
@@ -21,39 +21,39 @@ const TURNED_AWAY_MAX: u32 = 5;
 pub(super) const PATIENT_PERIOD: Duration = Duration::from_secs(2);
 
 impl Mirror {
-    pub(super) fn volume_news(
+    pub(super) fn volume_event(
         &mut self,
         now: Instant,
-        news: VolumeNews,
+        event: VolumeEvent,
         out: &mut Out<MirrorAction>,
     ) {
-        match news {
-            VolumeNews::Progress(progress) => {
+        match event {
+            VolumeEvent::Progress(progress) => {
                 self.resync_advanced(now, progress);
                 // A disk that failed is trusted again only once the whole copy is on it.
                 if !self.unfit {
                     self.forget_trouble();
                 }
             }
-            VolumeNews::CaughtUp { generation, bytes_copied } => {
+            VolumeEvent::CaughtUp { generation, bytes_copied } => {
                 self.progress = None;
                 self.forget_trouble();
                 self.source_caught_up(now, generation, bytes_copied, out);
                 self.target_caught_up(now, generation, bytes_copied, out);
             }
-            VolumeNews::PeerLost { reason } => {
+            VolumeEvent::PeerLost { reason } => {
                 self.progress = None;
-                self.lose_secondary(now, reason.as_str().into(), out);
+                self.lose_secondary(now, StateReason::Told(reason.clone()), out);
                 self.detach(now, &reason, out);
             }
-            VolumeNews::BarrierHeld => drop(self.need_generation(now)),
-            VolumeNews::Failed { error } => self.volume_failed(now, &error, out),
-            VolumeNews::KeptAside(kept) => self.data_kept(kept, out),
-            VolumeNews::Trouble { reason } => {
+            VolumeEvent::BarrierHeld => drop(self.need_generation(now)),
+            VolumeEvent::Failed { error } => self.volume_failed(now, &error, out),
+            VolumeEvent::QuarantinedFiles(kept) => self.data_kept(kept, out),
+            VolumeEvent::Trouble { reason } => {
                 self.trouble(&reason, out);
             }
-            VolumeNews::Warning(text) => self.notify(EventKind::Warning(text), out),
-            VolumeNews::Verification { differences, note } => {
+            VolumeEvent::Warning(text) => self.notify(EventKind::Warning(text), out),
+            VolumeEvent::Verification { differences, note } => {
                 self.differences = differences;
                 let kind = if differences > 0 { EventKind::Warning } else { EventKind::Message };
                 note.into_iter().for_each(|note| self.notify(kind(note), out));
@@ -92,20 +92,20 @@ impl Mirror {
         PATIENT_PERIOD
     }
 
-    fn data_kept(&mut self, kept: Vec<KeptAside>, out: &mut Out<MirrorAction>) {
+    fn data_kept(&mut self, kept: Vec<QuarantinedFiles>, out: &mut Out<MirrorAction>) {
         for one in &kept {
-            if !self.kept_aside.contains(one) {
-                self.notify(EventKind::KeptAside(one.clone()), out);
+            if !self.quarantined_folders.contains(one) {
+                self.notify(EventKind::QuarantinedFiles(one.clone()), out);
             }
         }
-        self.kept_aside = kept;
+        self.quarantined_folders = kept;
     }
 
     fn volume_failed(&mut self, now: Instant, error: &str, out: &mut Out<MirrorAction>) {
         if let MirrorMode::Promoting { .. }
         | MirrorMode::Primary { .. }
         | MirrorMode::Restarting { .. }
-        | MirrorMode::Returning { .. } = self.mode
+        | MirrorMode::FailingBack { .. } = self.mode
         {
             self.notify(EventKind::Failure(format!("replicated directory: {error}")), out);
             return self.fence_to(now, StopGoal::Wait(WaitReason::Volume(error.to_owned())), out);

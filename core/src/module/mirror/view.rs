@@ -6,7 +6,8 @@ use crate::{
     module::{script, sequence::Goal},
     quorum::policy::PolicyKind,
     status::{
-        Arbiter, MirrorSafeguards, ModuleStatus, OrderStatus, PeerStatus, Phase, State, WaitReason,
+        Arbiter, CommandStatus, MirrorSafeguards, ModuleStatus, PeerStatus, Phase, State,
+        WaitReason,
     },
     time::Instant,
     wire::message::MirrorSummary,
@@ -15,7 +16,8 @@ use crate::{
 impl Mirror {
     pub fn is_at_rest(&self) -> bool {
         let under_way = self.runner.sequence.is_some() || !self.runner.later.is_empty();
-        let unsaved = self.runner.keeper.pending().next().is_some() || self.unfit_at.is_some();
+        let unsaved =
+            self.runner.record_writer.pending().next().is_some() || self.unfit_at.is_some();
         self.mode == MirrorMode::Stopped && !under_way && !unsaved && self.fencing.is_empty()
     }
 
@@ -42,7 +44,7 @@ impl Mirror {
                 (State::Wait, Phase::NotReady)
             }
             MirrorMode::Acquiring { .. } => (State::Wait, Phase::Transient),
-            MirrorMode::Promoting { .. } | MirrorMode::Returning { .. } => {
+            MirrorMode::Promoting { .. } | MirrorMode::FailingBack { .. } => {
                 (State::Alone, Phase::Transient)
             }
             MirrorMode::Primary { .. } if self.deferred.is_some() => {
@@ -63,7 +65,7 @@ impl Mirror {
             MirrorMode::Promoting { .. }
             | MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
-            | MirrorMode::Returning { .. }
+            | MirrorMode::FailingBack { .. }
             | MirrorMode::Resuming { .. } => true,
             // The peer does not wait for the stop scripts that a new daemon calls.
             MirrorMode::Fencing { .. } => self.runner.sequence.is_none(),
@@ -79,7 +81,7 @@ impl Mirror {
     /// What heartbeats say of this module. `wanting`: whether the right to run is being asked for.
     pub fn beat_of(&self, wanting: bool) -> MirrorSummary {
         let (state, phase) = self.shown();
-        let record = self.runner.keeper.durable();
+        let record = self.runner.record_writer.durable();
         let serving = self.serving();
         MirrorSummary {
             module: self.settings.module,
@@ -126,13 +128,13 @@ impl Mirror {
     /// Whether this copy holds every acknowledged write, as far as this node can know.
     pub(super) fn up_to_date(&self) -> bool {
         let lineage = &self.lineage();
-        let newer_elsewhere = self.peer.beat.as_ref().is_some_and(|b| {
+        let newer_elsewhere = self.peer.summary.as_ref().is_some_and(|b| {
             !self.serving()
                 && crate::generation::compare(lineage, &b.lineage)
                     == crate::generation::Relation::RemoteNewer
         });
         let whole = lineage.copy == CopyState::Consistent;
-        !self.settings.shape.replicated || whole && !newer_elsewhere
+        !self.settings.procedure_options.replicated || whole && !newer_elsewhere
     }
 
     /// The status of this module, without what quorum and membership know.
@@ -140,7 +142,7 @@ impl Mirror {
         let (state, phase) = self.shown();
         let lineage = self.lineage().shown(false);
         let up_to_date = self.up_to_date();
-        let (beat, failed_now) = (self.beat(), self.runner.start_failed.map(str::to_owned));
+        let (summary, failed_now) = (self.summary(), self.runner.start_failed.map(str::to_owned));
         ModuleStatus {
             module: self.settings.module,
             name: self.settings.name.clone(),
@@ -152,22 +154,23 @@ impl Mirror {
                 _ => None,
             },
             reason: self.runner.reason.clone(),
+            reason_code: Some(self.runner.reason.code()),
             since: self.runner.since,
             up_to_date,
             lineage,
             address_held: self.runner.address_held,
             application: self.application,
             epoch: self.epoch,
-            right_until: None,
+            lease_until: None,
             resync: self.progress,
-            kept_aside: self.kept_aside.clone(),
+            quarantined_folders: self.quarantined_folders.clone(),
             problem: self.trouble.clone().or_else(|| script::problem(self.runner.start_failed)),
             peers: vec![PeerStatus {
                 node: self.settings.peer,
                 name: self.settings.peer_name.clone(),
                 alive: self.peer.alive,
-                state: beat.map(|b| (b.state, b.phase)),
-                generation: self.peer.beat.as_ref().and_then(|b| b.lineage.current),
+                state: summary.map(|b| (b.state, b.phase)),
+                generation: self.peer.summary.as_ref().and_then(|b| b.lineage.current),
                 links: Vec::new(),
             }],
             farm: None,
@@ -175,7 +178,7 @@ impl Mirror {
             // Added by the module's checks.
             starts: 0,
             checks: Default::default(),
-            orders: OrderStatus::all(|order| self.refusal(order)),
+            commands: CommandStatus::all(|command| self.refusal(command)),
             failed_script: failed_now.or_else(|| self.takeover_failure.script.clone()),
             safeguards: Some(self.safeguards(now)),
         }
@@ -193,9 +196,9 @@ impl Mirror {
             // Added from what quorum and membership know.
             witness_behind: false,
             peer_overdue: false,
-            replicated: self.settings.shape.replicated,
+            replicated: self.settings.procedure_options.replicated,
             failover: self.settings.failover,
-            peer_failover: self.beat().map(|beat| beat.failover),
+            peer_failover: self.summary().map(|summary| summary.failover),
             timeout: self.settings.timeout,
             address_problem: self.no_address.clone(),
             impediment: self.impediment(now),

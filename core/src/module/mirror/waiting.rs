@@ -14,32 +14,32 @@ use crate::{
 };
 
 /// How long a node waits for a peer that goes first, in heartbeat time-outs.
-const PATIENCE: u32 = 4;
+const WAIT_LIMIT: u32 = 4;
 
 impl Mirror {
     fn decision(&self, now: Instant) -> Decision {
         if let Some(reason) = &self.runner.held {
             return Decision::Wait(reason.clone());
         }
-        let record = self.runner.keeper.durable();
+        let record = self.runner.record_writer.durable();
         let lineage = self.lineage();
         let decision = decide(&RoleFacts {
             node: self.settings.node,
             peer: self.settings.peer,
-            replicated: self.settings.shape.replicated,
+            replicated: self.settings.procedure_options.replicated,
             policy: self.settings.policy,
             signature: self.settings.signature,
             lineage: &lineage,
             was_primary: record.was_primary,
             requested: self.search.requested,
             discovering: !self.peer.alive && now < self.search.discovering_until,
-            heard: self.beat(),
+            heard: self.summary(),
             failover_off: self.search.failover_off,
             yielding: now < self.search.yield_until,
             promised: now < self.promised_until,
             impatient: self.settings.policy == PolicyKind::Lease
                 && self.shown() == (State::Wait, Phase::NotReady)
-                && now >= self.runner.since + self.settings.timeout * PATIENCE,
+                && now >= self.runner.since + self.settings.timeout * WAIT_LIMIT,
             heir: self.search.heir,
         });
         match self.as_far_as_possible(decision) {
@@ -85,15 +85,15 @@ impl Mirror {
                 self.failback = None;
                 self.stop_to(now, &StopGoal::Stop, true, out);
             }
-            Decision::Follow { generation, keep_aside } => {
-                self.join(now, generation, keep_aside, out);
+            Decision::Follow { generation, quarantine_as } => {
+                self.join(now, generation, quarantine_as, out);
             }
         }
     }
 
     /// Whether a change of the record that matters for decisions is not durable yet.
     pub(super) fn record_changes(&self) -> bool {
-        self.runner.keeper.pending().any(|purpose| !purpose.is_aside())
+        self.runner.record_writer.pending().any(|purpose| !purpose.is_aside())
     }
 
     /// Whether an immediate new attempt would only fail like the last one.

@@ -2,9 +2,8 @@
 
 use super::{MirrorModule, mirror};
 use crate::{
-    config::{cluster::ClusterConfig, module::QuorumPolicy},
-    ids::NodeId,
-    module::ModuleSetup,
+    config::module::QuorumPolicy,
+    module::{LocalNode, ModuleSetup},
     time::Instant,
 };
 
@@ -15,13 +14,13 @@ impl MirrorModule {
         &mut self,
         now: Instant,
         setup: &ModuleSetup,
-        (cluster, node): (&ClusterConfig, NodeId),
+        LocalNode { cluster, node }: LocalNode<'_>,
     ) {
         let heartbeats = setup.config.heart.heartbeats.iter();
         let links: Vec<_> = heartbeats
             .filter_map(|h| Some((cluster.lan_named(&h.name)?, h.timing, h.name.clone())))
             .collect();
-        let settings = mirror::MirrorSettings::new((self.id, setup), cluster, node);
+        let settings = mirror::MirrorSettings::new(self.id, setup, cluster, node);
         (self.timeout, self.believed) = (settings.timeout, settings.believed());
         self.link_names = links.iter().map(|(id, _, name)| (*id, name.clone())).collect();
         if let QuorumPolicy::Ping(targets) = &setup.config.quorum {

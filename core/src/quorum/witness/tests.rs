@@ -20,7 +20,8 @@ struct Restarted {
 
 impl Restarted {
     fn new() -> Self {
-        let generation = Generation { number: 3, creator: HOLDER, nonce: 1, origin: Origin::Solo };
+        let generation =
+            Generation { number: 3, creator: HOLDER, nonce: 1, origin: Origin::Standalone };
         let record = WitnessRecord {
             epoch: BEFORE,
             holder: Some(HOLDER),
@@ -33,7 +34,7 @@ impl Restarted {
     }
 
     /// Asks a new question, and returns the answer.
-    fn ask(&mut self, ms: u64, from: NodeId, verb: WitnessVerb) -> Option<WitnessVerdict> {
+    fn ask(&mut self, ms: u64, from: NodeId, verb: WitnessVerb) -> Option<WitnessAnswer> {
         self.nonce += 1;
         let request = WitnessRequest { nonce: self.nonce, incarnation: Incarnation(1), verb };
         let mut out = Out::new();
@@ -62,9 +63,9 @@ fn acquire() -> WitnessVerb {
     WitnessVerb::Acquire { lease_ms: LEASE_MS as u32, forced: false }
 }
 
-fn epoch_of(verdict: Option<WitnessVerdict>) -> Option<Epoch> {
+fn epoch_of(verdict: Option<WitnessAnswer>) -> Option<Epoch> {
     match verdict {
-        Some(WitnessVerdict::Granted { epoch, .. }) => Some(epoch),
+        Some(WitnessAnswer::Granted { epoch, .. }) => Some(epoch),
         _ => None,
     }
 }
@@ -89,7 +90,8 @@ fn repeated_questions_of_a_dead_holder_hold_its_lease_for_a_moment_only() {
     assert!(taken_over_at(&renew(BEFORE)) <= 2 * LEASE_MS);
     assert!(taken_over_at(&acquire()) <= 2 * LEASE_MS);
     let (epoch, in_sync) = (BEFORE, vec![HOLDER]);
-    let generation = Generation { number: 4, creator: HOLDER, nonce: 2, origin: Origin::Solo };
+    let generation =
+        Generation { number: 4, creator: HOLDER, nonce: 2, origin: Origin::Standalone };
     assert!(taken_over_at(&WitnessVerb::Commit { epoch, generation, in_sync }) <= 2 * LEASE_MS);
 }
 
@@ -107,18 +109,19 @@ fn a_holder_that_lives_keeps_its_lease_when_the_witness_is_restarted() {
     }
     // The holder has shown that it lives, so its old epoch does not count any more.
     let refused = restarted.ask(60_000, HOLDER, renew(BEFORE));
-    assert_eq!(refused, Some(WitnessVerdict::RefusedEpoch { epoch: Epoch(6) }));
+    assert_eq!(refused, Some(WitnessAnswer::RefusedEpoch { epoch: Epoch(6) }));
 }
 
 #[test]
 fn what_is_to_be_recorded_waits_until_the_holder_has_shown_itself() {
     let mut restarted = Restarted::new();
-    let generation = Generation { number: 4, creator: HOLDER, nonce: 2, origin: Origin::Solo };
+    let generation =
+        Generation { number: 4, creator: HOLDER, nonce: 2, origin: Origin::Standalone };
     let commit = |epoch| WitnessVerb::Commit { epoch, generation, in_sync: vec![HOLDER] };
     assert_eq!(epoch_of(restarted.ask(100, HOLDER, commit(BEFORE))), Some(Epoch(6)));
     let record = |restarted: &Restarted| restarted.witness.record(&()).cloned().expect("there");
     assert_eq!(record(&restarted).in_sync, [HOLDER, OTHER]);
     let committed = restarted.ask(200, HOLDER, commit(Epoch(6)));
-    assert_eq!(committed, Some(WitnessVerdict::Committed { epoch: Epoch(6) }));
+    assert_eq!(committed, Some(WitnessAnswer::Committed { epoch: Epoch(6) }));
     assert_eq!(record(&restarted).in_sync, [HOLDER]);
 }

@@ -20,17 +20,17 @@ fn steps_items_and_answers_come_back_as_they_were() {
     let step =
         list(vec![entry(b"a", file), entry(b"b", EntryKind::Symlink { target: b"x".to_vec() })]);
     assert_eq!(ResyncStep::decode(&step.encode()), Ok(step));
-    let item = MarkedItem::Region { file: Location::new(1, *b"d/f"), index: 4 };
-    assert_eq!(MarkedItem::decode(&item.encode()), Ok(item));
+    let item = DirtyItem::Region { file: Location::new(1, *b"d/f"), index: 4 };
+    assert_eq!(DirtyItem::decode(&item.encode()), Ok(item));
     let answer = StepAnswer::Wanted(vec![(0, MissingPart::Content), (1, MissingPart::Xattrs)]);
     assert_eq!(StepAnswer::decode(&answer.encode()), Ok(answer));
 }
 
 #[test]
 fn the_encoding_of_an_item_is_fixed() {
-    let item = MarkedItem::Region { file: Location::new(1, *b"d/f"), index: 4 };
+    let item = DirtyItem::Region { file: Location::new(1, *b"d/f"), index: 4 };
     assert_eq!(item.encode(), [0, 1, 3, b'd', b'/', b'f', 4]);
-    assert_eq!(MarkedItem::Tree { directory: Location::new(0, *b"") }.encode(), [4, 0, 0]);
+    assert_eq!(DirtyItem::Tree { directory: Location::new(0, *b"") }.encode(), [4, 0, 0]);
 }
 
 #[test]
@@ -41,8 +41,8 @@ fn names_and_places_that_lead_out_are_refused() {
     }
     let step = ResyncStep::Create { file: Location::new(0, *b"../x") };
     assert!(ResyncStep::decode(&step.encode()).is_err());
-    let item = MarkedItem::File { file: Location::new(0, *b"/x") };
-    assert!(MarkedItem::decode(&item.encode()).is_err());
+    let item = DirtyItem::File { file: Location::new(0, *b"/x") };
+    assert!(DirtyItem::decode(&item.encode()).is_err());
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn more_zeros_than_a_region_has_are_refused() {
 proptest! {
     #[test]
     fn any_bytes_decode_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        let _ = (ResyncStep::decode(&bytes), MarkedItem::decode(&bytes));
+        let _ = (ResyncStep::decode(&bytes), DirtyItem::decode(&bytes));
         let _ = StepAnswer::decode(&bytes);
     }
 }

@@ -62,7 +62,7 @@ impl Checkpoint {
 impl ReplicationSource {
     const fn may_clear(&self) -> bool {
         self.config.syncs_prove
-            && matches!(self.mode, SourceState::Enlisted | SourceState::Resyncing(_))
+            && matches!(self.mode, SourceState::InSync | SourceState::Resyncing(_))
             && self.closing.is_none()
     }
 
@@ -79,7 +79,8 @@ impl ReplicationSource {
         self.checkpoint.cold = self.window.last();
         self.checkpoint.due = now + self.config.checkpoint_period;
         if self.intent.clearable(cold) {
-            let is_hasty = active(Mutant::RecentMarksCleared) || active(Mutant::ClearMarksEarly);
+            let is_hasty =
+                active(Mutant::RecentDirtyRegionsCleared) || active(Mutant::ClearDirtyRegionsEarly);
             let upto = if is_hasty { self.window.last() } else { cold };
             self.checkpoint.step = CheckpointStep::Local { upto: Some(upto) };
             out.push(SourceAction::SyncAll);
@@ -104,13 +105,13 @@ impl ReplicationSource {
     /// Clears marks once the target's disk has what the local disk has.
     pub(super) fn checkpoint_acknowledged(&mut self, out: &mut Out<SourceAction>) {
         let CheckpointStep::Target { upto } = self.checkpoint.step else { return };
-        if self.window.durable() < upto && !active(Mutant::ClearMarksEarly) {
+        if self.window.durable() < upto && !active(Mutant::ClearDirtyRegionsEarly) {
             return;
         }
         self.checkpoint.step = CheckpointStep::Idle;
-        let marks = self.intent.clear(upto, &self.held_marks());
-        if !marks.is_empty() {
-            out.push(SourceAction::ClearMarks { marks });
+        let dirty_regions = self.intent.clear(upto, &self.held_dirty_regions());
+        if !dirty_regions.is_empty() {
+            out.push(SourceAction::ClearDirtyRegions { dirty_regions });
         }
     }
 }

@@ -2,7 +2,8 @@
 //! is ordered, then the local disk does.
 
 use super::{
-    GenerationRecord, ReplicationSource, RequestVerdict, SourceAction, SourceHealth, SourceState,
+    GenerationRecord, ReplicationSource, RequestDisposition, SourceAction, SourceHealth,
+    SourceState,
 };
 use crate::{effect::Outcome, ids::OpId, machine::Out, time::Instant};
 
@@ -41,7 +42,7 @@ impl ReplicationSource {
     }
 
     /// Lets held changes go on without the target. That is always safe, because each is marked
-    /// first; they were held only for room in the window. Barriers still wait for the order `Solo`.
+    /// first; they were held only for room in the window. Barriers still wait for the order `Standalone`.
     pub(super) fn part(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         if self.is_held_up() {
             self.drop_stream(out);
@@ -52,25 +53,26 @@ impl ReplicationSource {
 
     pub(super) fn advance_close(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         let Some(closing) = self.closing else { return };
-        let enlisted = matches!(self.mode, SourceState::Enlisted);
+        let in_sync = matches!(self.mode, SourceState::InSync);
         if closing.step == ClosingStep::Draining {
-            self.fail_held(RequestVerdict::Fenced, out);
-            let awaits_solo = self.parted || self.record == GenerationRecord::Awaited;
-            if matches!(&self.mode, SourceState::Orphaned) || self.is_stalled() || awaits_solo {
+            self.fail_held(RequestDisposition::Fenced, out);
+            let awaits_standalone = self.parted || self.record == GenerationRecord::Awaited;
+            if matches!(&self.mode, SourceState::PeerLost) || self.is_stalled() || awaits_standalone
+            {
                 self.fence(SourceHealth::Fenced, out);
-            } else if !enlisted {
+            } else if !in_sync {
                 self.drop_stream(out);
             }
             if self.open > 0 {
                 return;
             }
-            if closing.clean && enlisted {
+            if closing.clean && in_sync {
                 self.ship_sync_point(now, out);
             }
             self.set_closing(ClosingStep::Peer);
         }
         let step = self.closing.map(|closing| closing.step);
-        let peer_behind = enlisted && self.window.durable() < self.window.last();
+        let peer_behind = in_sync && self.window.durable() < self.window.last();
         let waits = (closing.clean && peer_behind) || self.checkpoint.is_syncing();
         if step == Some(ClosingStep::Peer) && !waits {
             self.set_closing(ClosingStep::Syncing);
@@ -90,10 +92,11 @@ impl ReplicationSource {
 
     pub(super) fn finish_close(&mut self, ok: bool, out: &mut Out<SourceAction>) {
         let Some(closing) = self.closing else { return };
-        if ok && self.config.syncs_prove && matches!(self.mode, SourceState::Enlisted) {
-            let marks = self.intent.clear(self.window.durable(), &self.held_marks());
-            if !marks.is_empty() {
-                out.push(SourceAction::ClearMarks { marks });
+        if ok && self.config.syncs_prove && matches!(self.mode, SourceState::InSync) {
+            let dirty_regions =
+                self.intent.clear(self.window.durable(), &self.held_dirty_regions());
+            if !dirty_regions.is_empty() {
+                out.push(SourceAction::ClearDirtyRegions { dirty_regions });
             }
         }
         self.drop_stream(out);

@@ -3,17 +3,20 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ApplyOutcome, GenerationRecord, OpenRequest, ReplicationSource, RequestStage, RequestTicket,
-    RequestVerdict, SourceAction, SourceHealth, SourceRequest, SourceRequestKind, SourceState,
-    TICKETS_MAX,
+    ApplyOutcome, GenerationRecord, OpenRequest, ReplicationSource, RequestDisposition,
+    RequestStage, RequestTicket, SourceAction, SourceHealth, SourceRequest, SourceRequestKind,
+    SourceState, TICKETS_MAX,
 };
 use crate::{
     config::module::{BarrierAcknowledgement, WriteMode},
-    effect::VolumeNews,
+    effect::VolumeEvent,
     ids::Seq,
     machine::Out,
     mutant::{Mutant, active},
-    replication::intent::{BatchId, MarkId},
+    replication::{
+        StoreFailure,
+        intent::{BatchId, DirtyRegionId},
+    },
     time::Instant,
 };
 
@@ -61,7 +64,7 @@ impl ReplicationSource {
         let commutes = |ticket: &RequestTicket| {
             self.tickets[ticket.0 as usize].is_some_and(|open| open.change.commutes)
         };
-        matches!(self.mode, SourceState::Enlisted)
+        matches!(self.mode, SourceState::InSync)
             && change.commutes
             && change.bytes <= OVERTAKING_BYTES_MAX - self.overtaking_bytes
             && self.window.has_room(change.bytes)
@@ -74,30 +77,30 @@ impl ReplicationSource {
     }
 
     /// What requests are told that end now.
-    fn ending_verdict(&self) -> RequestVerdict {
-        if self.is_sound() { RequestVerdict::Fenced } else { self.health.verdict() }
+    fn ending_verdict(&self) -> RequestDisposition {
+        if self.is_sound() { RequestDisposition::Fenced } else { self.health.verdict() }
     }
 
     /// Whether changes are put into the stream, and barriers wait for the target.
     pub const fn ships(&self) -> bool {
-        matches!(self.mode, SourceState::Enlisted | SourceState::Orphaned)
+        matches!(self.mode, SourceState::InSync | SourceState::PeerLost)
     }
 
     fn barriers_wait(&self) -> bool {
         match &self.mode {
-            SourceState::Solo => self.parted || self.record != GenerationRecord::Durable,
-            SourceState::Enlisted => true,
+            SourceState::Standalone => self.parted || self.record != GenerationRecord::Durable,
+            SourceState::InSync => true,
             SourceState::Resyncing(resync) => resync.stalled,
-            SourceState::Orphaned => !active(Mutant::CompleteBarrierWhileOrphaned),
+            SourceState::PeerLost => !active(Mutant::CompleteBarrierWhilePeerLost),
         }
     }
 
     fn must_hold(&self, now: Instant, bytes: u32) -> bool {
         match &self.mode {
-            SourceState::Solo => false,
+            SourceState::Standalone => false,
             SourceState::Resyncing(resync) => resync.holds(now),
-            SourceState::Enlisted => !self.window.has_room(bytes) || self.window.is_busy(now),
-            SourceState::Orphaned => !self.window.has_room(bytes),
+            SourceState::InSync => !self.window.has_room(bytes) || self.window.is_busy(now),
+            SourceState::PeerLost => !self.window.has_room(bytes),
         }
     }
 
@@ -110,8 +113,8 @@ impl ReplicationSource {
         let ships = self.ships();
         let settled = ships.then(|| self.window.last());
         let mut batch: Option<BatchId> = None;
-        for mark in change.marks.as_slice() {
-            batch = batch.max(self.intent.touch(*mark, settled));
+        for dirty_region in change.dirty_regions.as_slice() {
+            batch = batch.max(self.intent.touch(*dirty_region, settled));
         }
         self.admitted += 1;
         if ships {
@@ -120,7 +123,7 @@ impl ReplicationSource {
         if let SourceState::Resyncing(resync) = &mut self.mode {
             resync.admitted(now);
         }
-        let waits = batch.is_some() && !active(Mutant::MarkNotAwaited);
+        let waits = batch.is_some() && !active(Mutant::IntentNotAwaited);
         let open = self.slot(ticket);
         open.reserved = ships;
         open.stage = if waits { RequestStage::Marking } else { RequestStage::Applying };
@@ -130,7 +133,7 @@ impl ReplicationSource {
             out.push(SourceAction::Apply { ticket });
         }
         if batch.is_some() {
-            self.persist_marks(out);
+            self.persist_dirty_regions(out);
         }
     }
 
@@ -139,29 +142,29 @@ impl ReplicationSource {
     pub(super) fn marked(
         &mut self,
         now: Instant,
-        marks: &[MarkId],
+        dirty_regions: &[DirtyRegionId],
         reason: String,
         out: &mut Out<SourceAction>,
     ) {
-        for mark in marks {
-            self.intent.add(*mark);
+        for dirty_region in dirty_regions {
+            self.intent.add(*dirty_region);
         }
-        self.persist_marks(out);
+        self.persist_dirty_regions(out);
         self.lose(now, reason, out);
         self.session = self.rng.next_u64();
     }
 
-    pub(super) fn persist_marks(&mut self, out: &mut Out<SourceAction>) {
-        if let Some((batch, marks)) = self.intent.take_batch() {
-            out.push(SourceAction::PersistMarks { batch, marks });
+    pub(super) fn persist_dirty_regions(&mut self, out: &mut Out<SourceAction>) {
+        if let Some((batch, dirty_regions)) = self.intent.take_batch() {
+            out.push(SourceAction::PersistDirtyRegions { batch, dirty_regions });
         }
     }
 
-    pub(super) fn marks_persisted(
+    pub(super) fn dirty_regions_persisted(
         &mut self,
         now: Instant,
         batch: BatchId,
-        result: Result<(), String>,
+        result: Result<(), StoreFailure>,
         out: &mut Out<SourceAction>,
     ) {
         if let Err(error) = result {
@@ -180,7 +183,7 @@ impl ReplicationSource {
             self.slot(ticket).stage = RequestStage::Applying;
             out.push(SourceAction::Apply { ticket });
         }
-        self.persist_marks(out);
+        self.persist_dirty_regions(out);
         self.pump(now, out);
     }
 
@@ -198,8 +201,8 @@ impl ReplicationSource {
             self.window.unreserve(open.change.bytes);
         }
         if applied == ApplyOutcome::Refused {
-            for mark in open.change.marks.as_slice() {
-                self.intent.unchanged(*mark);
+            for dirty_region in open.change.dirty_regions.as_slice() {
+                self.intent.unchanged(*dirty_region);
             }
             let verdict = self.fenced_verdict();
             self.complete(ticket, verdict, out);
@@ -222,10 +225,10 @@ impl ReplicationSource {
             }
             out.push(SourceAction::Ship { ticket, seq, sync });
         }
-        for mark in open.change.marks.as_slice() {
-            self.intent.applied(*mark, seq);
+        for dirty_region in open.change.dirty_regions.as_slice() {
+            self.intent.applied(*dirty_region, seq);
             if let SourceState::Resyncing(resync) = &mut self.mode {
-                resync.dirty.insert(*mark);
+                resync.dirty.insert(*dirty_region);
             }
         }
         if !self.is_sound() || applied == ApplyOutcome::Unsure {
@@ -241,12 +244,12 @@ impl ReplicationSource {
             self.awaiting_receipt.push_back((self.window.last(), ticket));
             self.ask_for_generation(out);
         } else {
-            self.complete(ticket, RequestVerdict::AsApplied, out);
+            self.complete(ticket, RequestDisposition::AsApplied, out);
         }
     }
 
-    fn fenced_verdict(&self) -> RequestVerdict {
-        if self.is_sound() { RequestVerdict::AsApplied } else { self.health.verdict() }
+    fn fenced_verdict(&self) -> RequestDisposition {
+        if self.is_sound() { RequestDisposition::AsApplied } else { self.health.verdict() }
     }
 
     fn begin_barrier(&mut self, now: Instant, ticket: RequestTicket, out: &mut Out<SourceAction>) {
@@ -263,11 +266,11 @@ impl ReplicationSource {
             BarrierAcknowledgement::Received => self.window.received(),
             BarrierAcknowledgement::Durable => self.window.durable(),
         };
-        let enlisted = matches!(self.mode, SourceState::Enlisted);
+        let in_sync = matches!(self.mode, SourceState::InSync);
         // Without a connection even what the target holds is not enough: it may have been
         // told to take over.
         let peer = !self.barriers_wait()
-            || (enlisted && held_by_peer >= upto)
+            || (in_sync && held_by_peer >= upto)
             || active(Mutant::AckBeforeReceipt);
         self.slot(ticket).stage = RequestStage::Waiting { flushed: false, peer };
         if !peer {
@@ -283,7 +286,7 @@ impl ReplicationSource {
     fn ask_for_generation(&mut self, out: &mut Out<SourceAction>) {
         if self.record == GenerationRecord::Deferred {
             self.record = GenerationRecord::Awaited;
-            out.push(SourceAction::News(VolumeNews::BarrierHeld));
+            out.push(SourceAction::Event(VolumeEvent::BarrierHeld));
         }
     }
 
@@ -298,7 +301,7 @@ impl ReplicationSource {
             let verdict = self.health.verdict();
             self.complete(ticket, verdict, out);
         } else if peer {
-            self.complete(ticket, RequestVerdict::AsApplied, out);
+            self.complete(ticket, RequestDisposition::AsApplied, out);
         } else {
             self.slot(ticket).stage = RequestStage::Waiting { flushed: true, peer };
         }
@@ -348,7 +351,7 @@ impl ReplicationSource {
     fn complete(
         &mut self,
         ticket: RequestTicket,
-        verdict: RequestVerdict,
+        verdict: RequestDisposition,
         out: &mut Out<SourceAction>,
     ) {
         self.tickets[ticket.0 as usize] = None;
@@ -370,12 +373,12 @@ impl ReplicationSource {
     }
 
     /// The marks of changes that have not been admitted yet.
-    pub(super) fn held_marks(&self) -> BTreeSet<MarkId> {
+    pub(super) fn held_dirty_regions(&self) -> BTreeSet<DirtyRegionId> {
         let held = self.held.iter().filter_map(|ticket| self.tickets[ticket.0 as usize].as_ref());
-        held.flat_map(|open| open.change.marks.as_slice()).copied().collect()
+        held.flat_map(|open| open.change.dirty_regions.as_slice()).copied().collect()
     }
 
-    pub(super) fn fail_held(&mut self, verdict: RequestVerdict, out: &mut Out<SourceAction>) {
+    pub(super) fn fail_held(&mut self, verdict: RequestDisposition, out: &mut Out<SourceAction>) {
         while let Some(ticket) = self.held.pop_front() {
             self.complete(ticket, verdict, out);
         }
@@ -392,8 +395,8 @@ impl ReplicationSource {
             if open.reserved {
                 self.window.unreserve(open.change.bytes);
             }
-            for mark in open.change.marks.as_slice() {
-                self.intent.unchanged(*mark);
+            for dirty_region in open.change.dirty_regions.as_slice() {
+                self.intent.unchanged(*dirty_region);
             }
             self.complete(ticket, verdict, out);
         }

@@ -2,15 +2,15 @@
 
 use super::{PeerInput, ReplicationSource, SourceAction, SourceHealth, SourceState};
 use crate::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     ids::Seq,
     machine::{Out, earliest},
     replication::{
-        intent::MarkId,
+        intent::DirtyRegionId,
         source::resync::Resync,
         stream::{
-            self, STREAM_PROTOCOL, STREAM_PROTOCOL_MARKED, STREAM_PROTOCOL_OLDEST, StreamElement,
-            StreamHello, ToTarget,
+            self, STREAM_PROTOCOL, STREAM_PROTOCOL_DIRTY_REGIONS, STREAM_PROTOCOL_OLDEST,
+            StreamElement, StreamHello, ToTarget,
         },
     },
     time::Instant,
@@ -20,7 +20,9 @@ impl ReplicationSource {
     pub(super) fn peer(&mut self, now: Instant, input: PeerInput, out: &mut Out<SourceAction>) {
         match input {
             PeerInput::Connected(hello) => self.connect(now, &hello, out),
-            PeerInput::Marks { marks, last } => self.peer_marks(now, &marks, last, out),
+            PeerInput::DirtyRegions { dirty_regions, last } => {
+                self.peer_dirty_regions(now, &dirty_regions, last, out)
+            }
             PeerInput::Ack { received, durable } => self.acknowledged(now, received, durable, out),
             PeerInput::Gone { reason } => self.lose(now, reason, out),
         }
@@ -35,7 +37,7 @@ impl ReplicationSource {
         if let Some(reason) = self.refusal(hello) {
             if hello.protocol < STREAM_PROTOCOL_OLDEST {
                 let reason = stream::mismatch(STREAM_PROTOCOL_OLDEST, hello.protocol);
-                out.push(SourceAction::News(VolumeNews::Trouble { reason }));
+                out.push(SourceAction::Event(VolumeEvent::Trouble { reason }));
             }
             out.push(SourceAction::Send(ToTarget::Refused { reason }));
             out.push(SourceAction::Disconnect);
@@ -45,7 +47,7 @@ impl ReplicationSource {
         self.received_at = now;
         self.durable_at = now;
         let resumable = hello.resume.filter(|resume| {
-            matches!(self.mode, SourceState::Orphaned)
+            matches!(self.mode, SourceState::PeerLost)
                 && resume.session == self.session
                 && self.window.can_resume(resume.received)
         });
@@ -57,12 +59,12 @@ impl ReplicationSource {
         }
     }
 
-    /// Whether the target is told of [`SourceAction::PersistMarks`], [`SourceAction::TellMarks`]
-    /// and [`SourceAction::ClearMarks`]. The data path does that before any later element.
-    pub fn tells_marks(&self) -> bool {
+    /// Whether the target is told of [`SourceAction::PersistDirtyRegions`], [`SourceAction::TellDirtyRegions`]
+    /// and [`SourceAction::ClearDirtyRegions`]. The data path does that before any later element.
+    pub fn tells_dirty_regions(&self) -> bool {
         self.connected
-            && self.protocol >= STREAM_PROTOCOL_MARKED
-            && matches!(self.mode, SourceState::Enlisted)
+            && self.protocol >= STREAM_PROTOCOL_DIRTY_REGIONS
+            && matches!(self.mode, SourceState::InSync)
     }
 
     fn refusal(&self, hello: &StreamHello) -> Option<String> {
@@ -104,15 +106,17 @@ impl ReplicationSource {
 
     fn resume(&mut self, now: Instant, protocol: u16, received: Seq, out: &mut Out<SourceAction>) {
         out.push(self.accept(protocol, received, true, false));
-        out.push(SourceAction::TellMarks { marks: self.intent.marks().collect() });
+        out.push(SourceAction::TellDirtyRegions {
+            dirty_regions: self.intent.dirty_regions().collect(),
+        });
         out.push(SourceAction::Resend { after: received });
-        self.mode = SourceState::Enlisted;
+        self.mode = SourceState::InSync;
         self.announce_caught_up(now, 0, out);
         self.acknowledged(now, received, self.window.durable(), out);
     }
 
     fn start_resync(&mut self, now: Instant, protocol: u16, out: &mut Out<SourceAction>) {
-        let stalled = matches!(self.mode, SourceState::Orphaned);
+        let stalled = matches!(self.mode, SourceState::PeerLost);
         self.forget_shipped(out);
         self.session = self.rng.next_u64();
         let full = self.admission.is_some_and(|admission| admission.full);
@@ -120,10 +124,10 @@ impl ReplicationSource {
         let mut resync = Resync::new(now, stalled);
         if full {
             // Durable before the first item is copied: an interrupted resynchronisation stays full.
-            resync.wait_for(self.intent.add(MarkId::EVERYTHING));
+            resync.wait_for(self.intent.add(DirtyRegionId::EVERYTHING));
         }
         self.mode = SourceState::Resyncing(Box::new(resync));
-        self.persist_marks(out);
+        self.persist_dirty_regions(out);
         self.pump(now, out);
     }
 
@@ -136,7 +140,7 @@ impl ReplicationSource {
         let generation = self.generation;
         self.caught_up_at =
             self.ship_element(StreamElement::CaughtUp { generation, bytes_copied }, now, out);
-        out.push(SourceAction::News(VolumeNews::CaughtUp { generation, bytes_copied }));
+        out.push(SourceAction::Event(VolumeEvent::CaughtUp { generation, bytes_copied }));
     }
 
     fn acknowledged(
@@ -160,7 +164,7 @@ impl ReplicationSource {
         if self.window.durable() > before.1 {
             self.durable_at = now;
         }
-        if matches!(self.mode, SourceState::Enlisted) {
+        if matches!(self.mode, SourceState::InSync) {
             self.release_acknowledged(out);
         }
         self.checkpoint_acknowledged(out);
@@ -176,16 +180,16 @@ impl ReplicationSource {
             out.push(SourceAction::Disconnect);
         }
         let stalled = match &self.mode {
-            SourceState::Solo | SourceState::Orphaned => return,
-            SourceState::Enlisted => None,
+            SourceState::Standalone | SourceState::PeerLost => return,
+            SourceState::InSync => None,
             SourceState::Resyncing(resync) => Some(resync.stalled),
         };
-        out.push(SourceAction::News(VolumeNews::PeerLost { reason }));
+        out.push(SourceAction::Event(VolumeEvent::PeerLost { reason }));
         match stalled {
-            None => self.mode = SourceState::Orphaned,
+            None => self.mode = SourceState::PeerLost,
             Some(stalled) => {
                 self.forget_shipped(out);
-                self.mode = if stalled { SourceState::Orphaned } else { SourceState::Solo };
+                self.mode = if stalled { SourceState::PeerLost } else { SourceState::Standalone };
                 // What was shipped is forgotten, so no stream can be resumed.
                 self.session = self.rng.next_u64();
             }

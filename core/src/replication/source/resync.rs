@@ -20,12 +20,12 @@ use std::{
 
 use super::{ReplicationSource, ResyncInput, SourceAction, SourceState};
 use crate::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     ids::Seq,
     machine::{Out, earliest},
     mutant::{Mutant, active},
     replication::{
-        intent::{BatchId, MarkId},
+        intent::{BatchId, DirtyRegionId},
         stream::ToTarget,
     },
     status::ResyncProgress,
@@ -79,11 +79,11 @@ pub(super) struct Resync {
     /// It began while barriers were stalled, and they stay so.
     pub(super) stalled: bool,
     /// Items changed since their copy began.
-    pub(super) dirty: BTreeSet<MarkId>,
+    pub(super) dirty: BTreeSet<DirtyRegionId>,
     phase: ResyncPhase,
     walk: EnumerationState,
-    todo: VecDeque<MarkId>,
-    copying: BTreeSet<MarkId>,
+    todo: VecDeque<DirtyRegionId>,
+    copying: BTreeSet<DirtyRegionId>,
     pass: u32,
     pass_items: u64,
     pass_began: Instant,
@@ -169,8 +169,8 @@ impl Resync {
         }
     }
 
-    fn begin_pass(&mut self, now: Instant, items: impl IntoIterator<Item = MarkId>) {
-        self.todo.extend(items.into_iter().filter(|item| *item != MarkId::EVERYTHING));
+    fn begin_pass(&mut self, now: Instant, items: impl IntoIterator<Item = DirtyRegionId>) {
+        self.todo.extend(items.into_iter().filter(|item| *item != DirtyRegionId::EVERYTHING));
         self.pass += 1;
         self.pass_before = now.since(self.pass_began);
         self.pass_began = now;
@@ -222,10 +222,10 @@ impl ReplicationSource {
         }
     }
 
-    pub(super) fn peer_marks(
+    pub(super) fn peer_dirty_regions(
         &mut self,
         now: Instant,
-        marks: &[MarkId],
+        dirty_regions: &[DirtyRegionId],
         last: bool,
         out: &mut Out<SourceAction>,
     ) {
@@ -239,9 +239,9 @@ impl ReplicationSource {
         }
         self.received_at = now;
         let mut needed = None;
-        if !active(Mutant::TargetMarksIgnored) {
-            for mark in marks {
-                needed = needed.max(self.intent.add(*mark));
+        if !active(Mutant::TargetDirtyRegionsIgnored) {
+            for dirty_region in dirty_regions {
+                needed = needed.max(self.intent.add(*dirty_region));
             }
         }
         if let Some(resync) = self.resync() {
@@ -250,7 +250,7 @@ impl ReplicationSource {
                 *ended = last;
             }
         }
-        self.persist_marks(out);
+        self.persist_dirty_regions(out);
     }
 
     pub(super) fn resync_input(
@@ -311,7 +311,7 @@ impl ReplicationSource {
         matches!(&self.mode, SourceState::Resyncing(resync) if resync.pass == 1)
     }
 
-    fn item_done(&mut self, now: Instant, item: MarkId, compared: u64, copied: u64) {
+    fn item_done(&mut self, now: Instant, item: DirtyRegionId, compared: u64, copied: u64) {
         let last = self.window.last();
         self.received_at = now;
         let Some(resync) = self.resync() else { return };
@@ -340,7 +340,7 @@ impl ReplicationSource {
                 ResyncPhase::Draining => self.admitted == 0 && self.start_last(now),
                 ResyncPhase::Last => self.copy_more(now, out) && self.settle(now, out),
                 ResyncPhase::Settling { seq } => {
-                    self.window.durable() >= seq && self.enlist(now, out)
+                    self.window.durable() >= seq && self.enter_sync(now, out)
                 }
             };
             if !moved {
@@ -352,10 +352,11 @@ impl ReplicationSource {
     }
 
     fn start_passes(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
-        out.push(SourceAction::Send(ToTarget::MarksHeld));
+        out.push(SourceAction::Send(ToTarget::DirtyRegionsHeld));
         let everything = self.intent.everything();
         // The walk through the whole copy does the work of every mark.
-        let marks: Vec<MarkId> = self.intent.marks().filter(|_| !everything).collect();
+        let dirty_regions: Vec<DirtyRegionId> =
+            self.intent.dirty_regions().filter(|_| !everything).collect();
         if let Some(resync) = self.resync() {
             resync.walk = if everything {
                 EnumerationState::Due { restart: true }
@@ -363,7 +364,7 @@ impl ReplicationSource {
                 EnumerationState::None
             };
             resync.phase = ResyncPhase::Copying;
-            resync.begin_pass(now, marks);
+            resync.begin_pass(now, dirty_regions);
         }
         true
     }
@@ -394,7 +395,7 @@ impl ReplicationSource {
     }
 
     fn end_pass(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
-        if active(Mutant::EnlistBeforeFinalPass) {
+        if active(Mutant::InSyncBeforeFinalPass) {
             return self.settle(now, out);
         }
         let everything = self.intent.everything();
@@ -447,10 +448,10 @@ impl ReplicationSource {
         true
     }
 
-    fn enlist(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
+    fn enter_sync(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
         let Some(resync) = self.resync() else { return false };
         let bytes_copied = resync.bytes_copied;
-        self.mode = SourceState::Enlisted;
+        self.mode = SourceState::InSync;
         self.intent.settle(self.window.last());
         if self.intent.everything() {
             // Until that mark is cleared, each return compares the whole copy.
@@ -483,7 +484,7 @@ impl ReplicationSource {
         if now >= resync.progress_at {
             resync.progress_at = now + PROGRESS_PERIOD;
             let progress = resync.progress(now, item_bytes_max);
-            out.push(SourceAction::News(VolumeNews::Progress(progress)));
+            out.push(SourceAction::Event(VolumeEvent::Progress(progress)));
             out.push(SourceAction::Send(ToTarget::Progress(progress)));
         }
         if resync.hold_until.take_if(|until| *until <= now).is_some() {
@@ -494,7 +495,7 @@ impl ReplicationSource {
             if resync.holds == SHORT_HOLDS {
                 let text = "the resync cannot end within a pause of 200 ms, so the application is \
                             paused for longer: the link or the other node's disk is slow";
-                out.push(SourceAction::News(VolumeNews::Warning(text.to_owned())));
+                out.push(SourceAction::Event(VolumeEvent::Warning(text.to_owned())));
             }
         }
         self.pump(now, out);

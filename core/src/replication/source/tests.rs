@@ -8,7 +8,7 @@ use crate::{
     generation::Origin,
     ids::{ModuleId, NodeId},
     replication::{
-        intent::{MarkId, MarkSet},
+        intent::{DirtyRegionId, DirtyRegionSet},
         stream::{ResumedStream, STREAM_PROTOCOL, STREAM_PROTOCOL_OLDEST, StreamHello},
         window::WINDOW_BYTES_MAX,
     },
@@ -44,24 +44,24 @@ struct Bench {
 }
 
 impl Bench {
-    fn solo(contract: BarrierAcknowledgement, mode: WriteMode) -> Self {
-        let intent = Intent::recovered([MarkId(1)]);
+    fn standalone(contract: BarrierAcknowledgement, mode: WriteMode) -> Self {
+        let intent = Intent::recovered([DirtyRegionId(1)]);
         let source =
             ReplicationSource::new(config(contract, mode), GENERATION, intent, Rng::new(1));
         Self { source, now: Instant::from_millis(5), out: Out::new() }
     }
 
     /// A source whose target has caught up; mark 1 is durable.
-    fn enlisted(contract: BarrierAcknowledgement, mode: WriteMode) -> Self {
-        let mut bench = Self::solo(contract, mode);
-        bench.order(SourceOrder::Admit { full: false });
+    fn in_sync(contract: BarrierAcknowledgement, mode: WriteMode) -> Self {
+        let mut bench = Self::standalone(contract, mode);
+        bench.command(SourceCommand::Admit { full: false });
         bench.peer(PeerInput::Connected(hello(GENERATION)));
-        bench.peer(PeerInput::Marks { marks: vec![], last: true });
-        bench.input(SourceInput::Resync(ResyncInput::Step { item: MarkId(1), bytes: 0 }));
-        bench.done(MarkId(1));
+        bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true });
+        bench.input(SourceInput::Resync(ResyncInput::Step { item: DirtyRegionId(1), bytes: 0 }));
+        bench.done(DirtyRegionId(1));
         bench.ack(2, 2);
         bench.ack(3, 3);
-        assert_eq!(bench.source.mode(), SourceMode::Enlisted);
+        assert_eq!(bench.source.mode(), SourceMode::InSync);
         bench
     }
 
@@ -78,38 +78,38 @@ impl Bench {
         self.peer(PeerInput::Ack { received: Seq(received), durable: Seq(durable) })
     }
 
-    fn done(&mut self, item: MarkId) -> Vec<SourceAction> {
+    fn done(&mut self, item: DirtyRegionId) -> Vec<SourceAction> {
         let done = ResyncInput::Done { item, bytes_compared: 100, bytes_copied: 0 };
         self.input(SourceInput::Resync(done))
     }
 
-    fn order(&mut self, order: SourceOrder) -> Vec<SourceAction> {
-        self.input(SourceInput::Order { op: OpId(1), order })
+    fn command(&mut self, command: SourceCommand) -> Vec<SourceAction> {
+        self.input(SourceInput::Command { op: OpId(1), command })
     }
 
     fn submit(
         &mut self,
         ticket: RequestTicket,
         kind: SourceRequestKind,
-        mark: u64,
+        dirty_region: u64,
     ) -> Vec<SourceAction> {
-        self.submit_bytes(ticket, kind, mark, 100)
+        self.submit_bytes(ticket, kind, dirty_region, 100)
     }
 
     fn submit_bytes(
         &mut self,
         ticket: RequestTicket,
         kind: SourceRequestKind,
-        mark: u64,
+        dirty_region: u64,
         bytes: u32,
     ) -> Vec<SourceAction> {
-        let marks = match kind {
-            SourceRequestKind::Barrier => MarkSet::default(),
-            _ => MarkSet::one(MarkId(mark)),
+        let dirty_regions = match kind {
+            SourceRequestKind::Barrier => DirtyRegionSet::default(),
+            _ => DirtyRegionSet::one(DirtyRegionId(dirty_region)),
         };
         self.input(SourceInput::Submit {
             ticket,
-            change: SourceRequest { kind, bytes, marks, commutes: false },
+            change: SourceRequest { kind, bytes, dirty_regions, commutes: false },
         })
     }
 
@@ -146,7 +146,7 @@ fn hello(generation: Generation) -> StreamHello {
 }
 
 fn done(ticket: RequestTicket) -> SourceAction {
-    SourceAction::Complete { ticket, verdict: RequestVerdict::AsApplied }
+    SourceAction::Complete { ticket, verdict: RequestDisposition::AsApplied }
 }
 
 fn ship(ticket: RequestTicket, seq: u64, sync: bool) -> SourceAction {
@@ -155,41 +155,41 @@ fn ship(ticket: RequestTicket, seq: u64, sync: bool) -> SourceAction {
 
 #[test]
 fn a_change_is_applied_only_once_its_mark_is_durable() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     let batch = BatchId(1);
-    let marks = vec![MarkId(5)];
-    let persist = SourceAction::PersistMarks { batch, marks };
+    let dirty_regions = vec![DirtyRegionId(5)];
+    let persist = SourceAction::PersistDirtyRegions { batch, dirty_regions };
     assert_eq!(bench.submit(T, SourceRequestKind::Change, 5), [persist]);
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), [SourceAction::Apply { ticket: U }]);
     let result = Ok(());
-    let persisted = SourceInput::MarksPersisted { batch, result };
+    let persisted = SourceInput::DirtyRegionsPersisted { batch, result };
     assert_eq!(bench.input(persisted), [SourceAction::Apply { ticket: T }]);
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [done(T)]);
 }
 
 #[test]
 fn a_mark_log_that_cannot_be_written_stops_every_change() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Change, 5);
-    let result = Err("EIO".to_string());
-    let actions = bench.input(SourceInput::MarksPersisted { batch: BatchId(1), result });
-    let failed = SourceAction::Complete { ticket: T, verdict: RequestVerdict::LocalFailure };
-    assert!(matches!(&actions[0], SourceAction::News(VolumeNews::Failed { .. })));
+    let result = Err(crate::replication::StoreFailure("EIO".to_string()));
+    let actions = bench.input(SourceInput::DirtyRegionsPersisted { batch: BatchId(1), result });
+    let failed = SourceAction::Complete { ticket: T, verdict: RequestDisposition::LocalFailure };
+    assert!(matches!(&actions[0], SourceAction::Event(VolumeEvent::Failed { .. })));
     assert_eq!(actions[1..], [failed]);
-    let failed = SourceAction::Complete { ticket: U, verdict: RequestVerdict::LocalFailure };
+    let failed = SourceAction::Complete { ticket: U, verdict: RequestDisposition::LocalFailure };
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), [failed]);
 }
 
 #[test]
 fn write_back_completes_a_change_when_it_is_applied_and_ships_it() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     assert_eq!(bench.submit(T, SourceRequestKind::Change, 1), [SourceAction::Apply { ticket: T }]);
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [ship(T, 4, false), done(T)]);
 }
 
 #[test]
 fn write_through_completes_a_change_when_the_target_has_received_it() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Durable, WriteMode::Through);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Durable, WriteMode::Through);
     bench.submit(T, SourceRequestKind::Change, 1);
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [ship(T, 4, false)]);
     assert_eq!(bench.ack(4, 3), [done(T)]);
@@ -197,7 +197,7 @@ fn write_through_completes_a_change_when_the_target_has_received_it() {
 
 #[test]
 fn a_barrier_waits_for_the_local_disk_and_for_receipt() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::ChangeAndBarrier, 1);
     let flush = SourceAction::Flush { ticket: T };
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [ship(T, 4, false), flush]);
@@ -208,7 +208,7 @@ fn a_barrier_waits_for_the_local_disk_and_for_receipt() {
 
 #[test]
 fn a_barrier_under_async_none_waits_for_both_disks() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Durable, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Durable, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Change, 1);
     bench.applied(T, ApplyOutcome::Changed);
     let actions = bench.submit(T, SourceRequestKind::Barrier, 0);
@@ -221,7 +221,7 @@ fn a_barrier_under_async_none_waits_for_both_disks() {
 
 #[test]
 fn the_target_syncs_a_change_early_when_a_barrier_is_expected() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Durable, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Durable, WriteMode::Back);
     bench.submit(T, SourceRequestKind::ChangeBeforeBarrier, 1);
     let actions = bench.applied(T, ApplyOutcome::Changed);
     assert_eq!(actions, [ship(T, 4, true), done(T)]);
@@ -233,21 +233,21 @@ fn the_target_syncs_a_change_early_when_a_barrier_is_expected() {
 
 #[test]
 fn a_barrier_with_nothing_new_asks_nothing_of_the_target() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Durable, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Durable, WriteMode::Back);
     assert_eq!(bench.submit(T, SourceRequestKind::Barrier, 0), [SourceAction::Flush { ticket: T }]);
     assert_eq!(bench.flushed(T), [done(T)]);
 }
 
 #[test]
 fn a_change_that_was_refused_is_not_shipped() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Through);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Through);
     bench.submit(T, SourceRequestKind::ChangeAndBarrier, 1);
     assert_eq!(bench.applied(T, ApplyOutcome::Refused), [done(T)]);
 }
 
 #[test]
 fn a_full_window_holds_changes_until_the_target_has_received_some() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit_bytes(T, SourceRequestKind::Change, 1, WINDOW_BYTES_MAX as u32);
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), []);
     bench.applied(T, ApplyOutcome::Changed);
@@ -256,7 +256,7 @@ fn a_full_window_holds_changes_until_the_target_has_received_some() {
 
 #[test]
 fn a_checkpoint_keeps_the_marks_of_changes_that_are_held() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit_bytes(T, SourceRequestKind::Change, 1, WINDOW_BYTES_MAX as u32);
     bench.applied(T, ApplyOutcome::Changed);
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), [], "held: the window is full");
@@ -267,7 +267,7 @@ fn a_checkpoint_keeps_the_marks_of_changes_that_are_held() {
 
 #[test]
 fn a_refused_change_gives_its_room_to_the_next_one() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit_bytes(T, SourceRequestKind::Change, 1, WINDOW_BYTES_MAX as u32);
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), []);
     let next = SourceAction::Apply { ticket: U };
@@ -276,30 +276,30 @@ fn a_refused_change_gives_its_room_to_the_next_one() {
 
 #[test]
 fn a_target_that_is_silent_for_its_time_limit_is_lost_and_barriers_stall_until_solo() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::ChangeAndBarrier, 1);
     bench.applied(T, ApplyOutcome::Changed);
     bench.flushed(T);
     assert!(!bench.wait(Duration::from_secs(29)).contains(&SourceAction::Disconnect));
     let actions = bench.wait(Duration::from_secs(2));
     assert!(actions.contains(&SourceAction::Disconnect));
-    assert!(matches!(actions.last(), Some(SourceAction::News(VolumeNews::PeerLost { .. }))));
+    assert!(matches!(actions.last(), Some(SourceAction::Event(VolumeEvent::PeerLost { .. }))));
     assert_eq!(bench.wait(Duration::from_secs(1_000)), []);
     let finished = SourceAction::Finished { op: OpId(1), outcome: Outcome::Done };
-    let actions = bench.order(SourceOrder::Solo(NEXT));
+    let actions = bench.command(SourceCommand::Standalone(NEXT));
     assert_eq!(actions, [SourceAction::Discard, done(T), finished]);
 }
 
 #[test]
 fn a_target_with_another_configuration_or_generation_is_refused() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     let refused = |bench: &mut Bench, hello| {
         let actions = bench.peer(PeerInput::Connected(hello));
         actions.iter().any(|a| matches!(a, SourceAction::Send(ToTarget::Refused { .. })))
             && actions.contains(&SourceAction::Disconnect)
     };
     assert!(refused(&mut bench, hello(GENERATION)), "nobody was admitted");
-    bench.order(SourceOrder::Admit { full: false });
+    bench.command(SourceCommand::Admit { full: false });
     assert!(refused(&mut bench, StreamHello { signature: 8, ..hello(GENERATION) }));
     assert!(refused(&mut bench, hello(NEXT)));
     assert!(!refused(&mut bench, hello(GENERATION)));
@@ -308,7 +308,7 @@ fn a_target_with_another_configuration_or_generation_is_refused() {
 
 #[test]
 fn a_cut_stream_is_resumed_after_what_the_target_received() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     let session = bench.source.session;
     bench.peer(PeerInput::Gone { reason: "cut".into() });
     bench.submit(T, SourceRequestKind::ChangeAndBarrier, 1);
@@ -317,58 +317,61 @@ fn a_cut_stream_is_resumed_after_what_the_target_received() {
     assert_eq!(bench.flushed(T), [], "orphaned");
     let resume = Some(ResumedStream { session, received: Seq(3) });
     let actions = bench.peer(PeerInput::Connected(StreamHello { resume, ..hello(GENERATION) }));
-    assert_eq!(actions[1], SourceAction::TellMarks { marks: vec![MarkId(1)] });
+    assert_eq!(
+        actions[1],
+        SourceAction::TellDirtyRegions { dirty_regions: vec![DirtyRegionId(1)] }
+    );
     assert_eq!(actions[2], SourceAction::Resend { after: Seq(3) });
-    assert_eq!(bench.source.mode(), SourceMode::Enlisted);
+    assert_eq!(bench.source.mode(), SourceMode::InSync);
     assert_eq!(bench.ack(4, 3), [done(T)]);
 }
 
 #[test]
 fn a_fenced_source_completes_nothing_until_it_serves_again() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Change, 1);
-    bench.order(SourceOrder::Fence);
-    let fenced = |ticket| SourceAction::Complete { ticket, verdict: RequestVerdict::Fenced };
+    bench.command(SourceCommand::Fence);
+    let fenced = |ticket| SourceAction::Complete { ticket, verdict: RequestDisposition::Fenced };
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [fenced(T)]);
     assert_eq!(bench.submit(U, SourceRequestKind::Barrier, 0), [fenced(U)]);
-    bench.order(SourceOrder::Serve { generation: NEXT, held: false });
+    bench.command(SourceCommand::Serve { generation: NEXT, held: false });
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), [SourceAction::Apply { ticket: U }]);
 }
 
 #[test]
 fn a_source_that_holds_barriers_acknowledges_nothing_before_its_generation_is_on_record() {
-    let held = SourceAction::News(VolumeNews::BarrierHeld);
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    let held = SourceAction::Event(VolumeEvent::BarrierHeld);
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.source.hold_barriers(true);
     bench.submit(T, SourceRequestKind::Change, 1);
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [done(T)]);
     assert!(bench.submit(T, SourceRequestKind::Barrier, 0).contains(&held));
     assert_eq!(bench.flushed(T), []);
-    assert!(bench.order(SourceOrder::Solo(GENERATION)).contains(&done(T)));
+    assert!(bench.command(SourceCommand::Standalone(GENERATION)).contains(&done(T)));
 
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Through);
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Through);
     bench.source.hold_barriers(true);
     bench.submit(T, SourceRequestKind::Change, 1);
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [held]);
-    assert!(bench.order(SourceOrder::Solo(GENERATION)).contains(&done(T)));
+    assert!(bench.command(SourceCommand::Standalone(GENERATION)).contains(&done(T)));
 }
 
 #[test]
 fn a_failed_flush_is_never_believed_again() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Barrier, 0);
     let actions = bench.input(SourceInput::Flushed { ticket: T, ok: false });
-    let failed = SourceAction::Complete { ticket: T, verdict: RequestVerdict::LocalFailure };
-    assert!(matches!(&actions[0], SourceAction::News(VolumeNews::Failed { .. })));
+    let failed = SourceAction::Complete { ticket: T, verdict: RequestDisposition::LocalFailure };
+    assert!(matches!(&actions[0], SourceAction::Event(VolumeEvent::Failed { .. })));
     assert_eq!(actions.last(), Some(&failed));
-    let answer = bench.order(SourceOrder::Serve { generation: NEXT, held: false });
+    let answer = bench.command(SourceCommand::Serve { generation: NEXT, held: false });
     assert!(matches!(&answer[..], [SourceAction::Finished { outcome: Outcome::Failed(_), .. }]));
     assert_eq!(bench.submit(T, SourceRequestKind::Barrier, 0), [failed]);
 }
 
 #[test]
 fn what_is_held_for_a_target_that_is_gone_is_applied_before_the_end_and_no_barrier_completes() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.peer(PeerInput::Gone { reason: "cut".into() });
     bench.submit(U, SourceRequestKind::Barrier, 0);
     bench.input(SourceInput::Flushed { ticket: U, ok: true });
@@ -379,29 +382,32 @@ fn what_is_held_for_a_target_that_is_gone_is_applied_before_the_end_and_no_barri
     assert!(bench.source.is_held_up());
     let actions = bench.input(SourceInput::Part);
     assert_eq!(actions.last(), Some(&SourceAction::Apply { ticket: T }));
-    let applied = SourceAction::Complete { ticket: T, verdict: RequestVerdict::AsApplied };
+    let applied = SourceAction::Complete { ticket: T, verdict: RequestDisposition::AsApplied };
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [applied]);
     let refused = bench.peer(PeerInput::Connected(hello(GENERATION)));
     assert!(matches!(refused[0], SourceAction::Send(ToTarget::Refused { .. })));
-    let actions = bench.order(SourceOrder::Close { clean: true });
-    let failed = SourceAction::Complete { ticket: U, verdict: RequestVerdict::Fenced };
+    let actions = bench.command(SourceCommand::Close { clean: true });
+    let failed = SourceAction::Complete { ticket: U, verdict: RequestDisposition::Fenced };
     assert_eq!(actions, [failed, SourceAction::SyncAll]);
     let actions = bench.input(SourceInput::Synced { ok: true });
-    assert!(!actions.iter().any(|action| matches!(action, SourceAction::ClearMarks { .. })));
+    assert!(!actions.iter().any(|action| matches!(action, SourceAction::ClearDirtyRegions { .. })));
     assert_eq!(bench.source.intent().count(), 1);
 }
 
 #[test]
 fn a_clean_close_waits_until_the_target_holds_everything_and_leaves_no_mark() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Change, 1);
     bench.applied(T, ApplyOutcome::Changed);
     let point = ToTarget::Element { seq: Seq(5), element: StreamElement::SyncPoint };
-    assert_eq!(bench.order(SourceOrder::Close { clean: true }), [SourceAction::Send(point)]);
+    assert_eq!(bench.command(SourceCommand::Close { clean: true }), [SourceAction::Send(point)]);
     assert_eq!(bench.ack(5, 4), []);
     assert_eq!(bench.ack(5, 5), [SourceAction::SyncAll]);
     let actions = bench.input(SourceInput::Synced { ok: true });
-    assert_eq!(actions[0], SourceAction::ClearMarks { marks: vec![MarkId(1)] });
+    assert_eq!(
+        actions[0],
+        SourceAction::ClearDirtyRegions { dirty_regions: vec![DirtyRegionId(1)] }
+    );
     let finished = SourceAction::Finished { op: OpId(1), outcome: Outcome::Done };
     assert_eq!(actions.last(), Some(&finished));
     assert_eq!(bench.source.intent().count(), 0);
@@ -409,42 +415,42 @@ fn a_clean_close_waits_until_the_target_holds_everything_and_leaves_no_mark() {
 
 #[test]
 fn a_clean_close_clears_no_mark_when_syncs_prove_nothing() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.source.config.syncs_prove = false;
     bench.submit(T, SourceRequestKind::Change, 1);
     bench.applied(T, ApplyOutcome::Changed);
-    bench.order(SourceOrder::Close { clean: true });
+    bench.command(SourceCommand::Close { clean: true });
     bench.ack(5, 5);
     let actions = bench.input(SourceInput::Synced { ok: true });
-    assert!(!actions.iter().any(|action| matches!(action, SourceAction::ClearMarks { .. })));
+    assert!(!actions.iter().any(|action| matches!(action, SourceAction::ClearDirtyRegions { .. })));
     assert_eq!(bench.source.intent().count(), 1);
 }
 
 #[test]
 fn a_resynchronisation_respects_its_cap() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.source.config.resync_bytes_per_second_max = Some(1_000);
-    bench.source.intent = Intent::recovered((0..20).map(MarkId));
-    bench.order(SourceOrder::Admit { full: false });
+    bench.source.intent = Intent::recovered((0..20).map(DirtyRegionId));
+    bench.command(SourceCommand::Admit { full: false });
     bench.peer(PeerInput::Connected(hello(GENERATION)));
-    let mut orders = bench.peer(PeerInput::Marks { marks: vec![], last: true });
+    let mut commands = bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true });
     let mut copied = 0;
     for _ in 0..100 {
-        let items: Vec<MarkId> = orders
+        let items: Vec<DirtyRegionId> = commands
             .iter()
-            .filter_map(|order| match order {
+            .filter_map(|command| match command {
                 SourceAction::CopyItem { item } => Some(*item),
                 _ => None,
             })
             .collect();
-        orders.clear();
+        commands.clear();
         for item in items {
             copied += 500;
             bench.input(SourceInput::Resync(ResyncInput::Step { item, bytes: 500 }));
             let done = ResyncInput::Done { item, bytes_compared: 500, bytes_copied: 500 };
-            orders.extend(bench.input(SourceInput::Resync(done)));
+            commands.extend(bench.input(SourceInput::Resync(done)));
         }
-        orders.extend(bench.wait(Duration::from_millis(100)));
+        commands.extend(bench.wait(Duration::from_millis(100)));
     }
     assert_eq!(copied, 20 * 500);
     let elapsed = bench.now.since(Instant::from_millis(5));
@@ -453,51 +459,54 @@ fn a_resynchronisation_respects_its_cap() {
 
 #[test]
 fn a_full_resynchronisation_marks_everything_before_it_copies_and_walks_the_copy() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-    bench.order(SourceOrder::Admit { full: true });
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.command(SourceCommand::Admit { full: true });
     let actions = bench.peer(PeerInput::Connected(hello(GENERATION)));
-    let marks = vec![MarkId::EVERYTHING];
+    let dirty_regions = vec![DirtyRegionId::EVERYTHING];
     let batch = BatchId(1);
-    assert_eq!(actions.last(), Some(&SourceAction::PersistMarks { batch, marks }));
-    assert_eq!(bench.peer(PeerInput::Marks { marks: vec![], last: true }), []);
-    let actions = bench.input(SourceInput::MarksPersisted { batch, result: Ok(()) });
-    assert_eq!(actions[0], SourceAction::Send(ToTarget::MarksHeld));
+    assert_eq!(actions.last(), Some(&SourceAction::PersistDirtyRegions { batch, dirty_regions }));
+    assert_eq!(bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true }), []);
+    let actions = bench.input(SourceInput::DirtyRegionsPersisted { batch, result: Ok(()) });
+    assert_eq!(actions[0], SourceAction::Send(ToTarget::DirtyRegionsHeld));
     assert_eq!(actions.last(), Some(&SourceAction::Enumerate { restart: true }));
 }
 
 #[test]
 fn a_full_resynchronisation_does_the_work_of_all_marks_and_clears_them_at_once() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-    bench.source.intent = Intent::recovered([MarkId(1), MarkId::EVERYTHING]);
-    bench.order(SourceOrder::Admit { full: false });
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.source.intent = Intent::recovered([DirtyRegionId(1), DirtyRegionId::EVERYTHING]);
+    bench.command(SourceCommand::Admit { full: false });
     bench.peer(PeerInput::Connected(hello(GENERATION)));
-    let actions = bench.peer(PeerInput::Marks { marks: vec![], last: true });
+    let actions = bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true });
     assert_eq!(actions[1..], [SourceAction::Enumerate { restart: true }]);
     bench.wait(Duration::from_millis(1));
     bench.input(SourceInput::Resync(ResyncInput::Items { items: vec![], last: true }));
-    assert_eq!(bench.source.mode(), SourceMode::Enlisted);
+    assert_eq!(bench.source.mode(), SourceMode::InSync);
     assert_eq!(bench.wait(Duration::from_millis(1)), [SourceAction::SyncAll]);
     bench.ack(1, 1);
-    let marks = vec![MarkId(1), MarkId::EVERYTHING];
-    assert_eq!(bench.input(SourceInput::Synced { ok: true }), [SourceAction::ClearMarks { marks }]);
+    let dirty_regions = vec![DirtyRegionId(1), DirtyRegionId::EVERYTHING];
+    assert_eq!(
+        bench.input(SourceInput::Synced { ok: true }),
+        [SourceAction::ClearDirtyRegions { dirty_regions }]
+    );
 }
 
 /// After passes of these lengths, in each of which the application touches all four items.
 fn is_slowed_after_passes(seconds: [u64; 2]) -> bool {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-    bench.source.intent = Intent::recovered((0..4).map(MarkId));
-    bench.order(SourceOrder::Admit { full: false });
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.source.intent = Intent::recovered((0..4).map(DirtyRegionId));
+    bench.command(SourceCommand::Admit { full: false });
     bench.peer(PeerInput::Connected(hello(GENERATION)));
-    bench.peer(PeerInput::Marks { marks: vec![], last: true });
+    bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true });
     for seconds in seconds.into_iter().chain([0]) {
-        for mark in 0..4 {
-            if bench.submit(T, SourceRequestKind::Change, mark).is_empty() {
+        for dirty_region in 0..4 {
+            if bench.submit(T, SourceRequestKind::Change, dirty_region).is_empty() {
                 return true;
             }
             bench.applied(T, ApplyOutcome::Changed);
         }
         bench.wait(Duration::from_secs(seconds));
-        (0..4).for_each(|mark| drop(bench.done(MarkId(mark))));
+        (0..4).for_each(|dirty_region| drop(bench.done(DirtyRegionId(dirty_region))));
     }
     false
 }
@@ -510,45 +519,45 @@ fn scattered_writes_are_slowed_down_only_if_the_passes_do_not_get_shorter() {
 
 #[test]
 fn what_is_marked_before_a_target_is_admitted_is_copied() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-    let (batch, marks) = (BatchId(1), vec![MarkId(5)]);
-    let actions = bench.input(marked(marks.clone()));
-    assert_eq!(actions, [SourceAction::PersistMarks { batch, marks }]);
-    bench.input(SourceInput::MarksPersisted { batch, result: Ok(()) });
-    bench.order(SourceOrder::Admit { full: false });
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+    let (batch, dirty_regions) = (BatchId(1), vec![DirtyRegionId(5)]);
+    let actions = bench.input(marked(dirty_regions.clone()));
+    assert_eq!(actions, [SourceAction::PersistDirtyRegions { batch, dirty_regions }]);
+    bench.input(SourceInput::DirtyRegionsPersisted { batch, result: Ok(()) });
+    bench.command(SourceCommand::Admit { full: false });
     bench.peer(PeerInput::Connected(hello(GENERATION)));
-    let actions = bench.peer(PeerInput::Marks { marks: vec![], last: true });
-    assert_eq!(actions.last(), Some(&SourceAction::CopyItem { item: MarkId(5) }));
+    let actions = bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true });
+    assert_eq!(actions.last(), Some(&SourceAction::CopyItem { item: DirtyRegionId(5) }));
 }
 
-fn marked(marks: Vec<MarkId>) -> SourceInput {
-    SourceInput::Marked { marks, reason: "a shell wrote there".into() }
+fn marked(dirty_regions: Vec<DirtyRegionId>) -> SourceInput {
+    SourceInput::Marked { dirty_regions, reason: "a shell wrote there".into() }
 }
 
 #[test]
 fn what_is_marked_while_a_target_follows_is_copied_to_it_and_no_stream_is_resumed() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     let session = bench.source.session;
-    let (batch, marks) = (BatchId(1), vec![MarkId(5)]);
-    let actions = bench.input(marked(marks.clone()));
+    let (batch, dirty_regions) = (BatchId(1), vec![DirtyRegionId(5)]);
+    let actions = bench.input(marked(dirty_regions.clone()));
     assert_eq!(
         actions[..2],
-        [SourceAction::PersistMarks { batch, marks }, SourceAction::Disconnect]
+        [SourceAction::PersistDirtyRegions { batch, dirty_regions }, SourceAction::Disconnect]
     );
-    let lost = SourceAction::News(VolumeNews::PeerLost { reason: "a shell wrote there".into() });
+    let lost = SourceAction::Event(VolumeEvent::PeerLost { reason: "a shell wrote there".into() });
     assert_eq!(actions[2..], [lost]);
-    bench.input(SourceInput::MarksPersisted { batch, result: Ok(()) });
+    bench.input(SourceInput::DirtyRegionsPersisted { batch, result: Ok(()) });
     let resume = Some(ResumedStream { session, received: Seq(3) });
     bench.peer(PeerInput::Connected(StreamHello { resume, ..hello(GENERATION) }));
     assert_eq!(bench.source.mode(), SourceMode::Resyncing);
-    let actions = bench.peer(PeerInput::Marks { marks: vec![], last: true });
-    assert!(actions.contains(&SourceAction::CopyItem { item: MarkId(5) }), "{actions:?}");
+    let actions = bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true });
+    assert!(actions.contains(&SourceAction::CopyItem { item: DirtyRegionId(5) }), "{actions:?}");
 }
 
 #[test]
 fn no_target_is_let_in_while_that_is_barred() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-    bench.order(SourceOrder::Admit { full: false });
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.command(SourceCommand::Admit { full: false });
     let reason = "a shell writes there".to_owned();
     bench.input(SourceInput::Barred { reason: Some(reason.clone()) });
     let actions = bench.peer(PeerInput::Connected(hello(GENERATION)));
@@ -563,20 +572,25 @@ fn no_target_is_let_in_while_that_is_barred() {
 fn a_source_keeps_the_laws_of_machines() {
     let submit = |ticket, kind| SourceInput::Submit {
         ticket,
-        change: SourceRequest { kind, bytes: 100, marks: MarkSet::one(MarkId(1)), commutes: false },
+        change: SourceRequest {
+            kind,
+            bytes: 100,
+            dirty_regions: DirtyRegionSet::one(DirtyRegionId(1)),
+            commutes: false,
+        },
     };
-    let order = |order| SourceInput::Order { op: OpId(1), order };
+    let command = |command| SourceInput::Command { op: OpId(1), command };
     let ack = |received, durable| {
         SourceInput::Peer(PeerInput::Ack { received: Seq(received), durable: Seq(durable) })
     };
     let inputs = [
-        order(SourceOrder::Admit { full: false }),
+        command(SourceCommand::Admit { full: false }),
         SourceInput::Peer(PeerInput::Connected(hello(GENERATION))),
-        SourceInput::Peer(PeerInput::Marks { marks: vec![], last: true }),
-        SourceInput::Resync(ResyncInput::Step { item: MarkId(1), bytes: 0 }),
+        SourceInput::Peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true }),
+        SourceInput::Resync(ResyncInput::Step { item: DirtyRegionId(1), bytes: 0 }),
         submit(T, SourceRequestKind::ChangeAndBarrier),
         SourceInput::Resync(ResyncInput::Done {
-            item: MarkId(1),
+            item: DirtyRegionId(1),
             bytes_compared: 9,
             bytes_copied: 9,
         }),
@@ -584,20 +598,20 @@ fn a_source_keeps_the_laws_of_machines() {
         SourceInput::Resync(ResyncInput::Failed { error: "stale or not".into() }),
         SourceInput::Flushed { ticket: T, ok: true },
         ack(1, 1),
-        marked(vec![MarkId(5)]),
+        marked(vec![DirtyRegionId(5)]),
         ack(900, 7),
         SourceInput::Part,
         SourceInput::Peer(PeerInput::Connected(hello(NEXT))),
-        order(SourceOrder::Fence),
+        command(SourceCommand::Fence),
         submit(U, SourceRequestKind::Barrier),
-        order(SourceOrder::Close { clean: true }),
-        order(SourceOrder::Close { clean: false }),
+        command(SourceCommand::Close { clean: true }),
+        command(SourceCommand::Close { clean: false }),
     ];
     for pause in [0, 40, 700, 31_000] {
         let pause = Duration::from_millis(pause);
         let steps: Vec<_> = inputs.iter().map(|input| (pause, Some(input.clone()))).collect();
         testkit::run(
-            || Bench::solo(BarrierAcknowledgement::Durable, WriteMode::Back).source,
+            || Bench::standalone(BarrierAcknowledgement::Durable, WriteMode::Back).source,
             &steps,
         );
     }
@@ -606,8 +620,8 @@ fn a_source_keeps_the_laws_of_machines() {
 #[test]
 fn the_newest_version_of_the_stream_that_both_speak_is_spoken() {
     for (theirs, spoken) in [(STREAM_PROTOCOL, STREAM_PROTOCOL), (u16::MAX, STREAM_PROTOCOL)] {
-        let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-        bench.order(SourceOrder::Admit { full: false });
+        let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+        bench.command(SourceCommand::Admit { full: false });
         let hello = StreamHello { protocol: theirs, ..hello(GENERATION) };
         let actions = bench.peer(PeerInput::Connected(hello));
         let accepted = actions.iter().find_map(|action| match action {
@@ -620,12 +634,12 @@ fn the_newest_version_of_the_stream_that_both_speak_is_spoken() {
 
 #[test]
 fn a_target_of_an_unknown_version_is_refused_and_both_sides_are_told_what_to_upgrade() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-    bench.order(SourceOrder::Admit { full: false });
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.command(SourceCommand::Admit { full: false });
     let old = StreamHello { protocol: STREAM_PROTOCOL_OLDEST - 1, ..hello(GENERATION) };
     let actions = bench.peer(PeerInput::Connected(old));
     let [
-        SourceAction::News(VolumeNews::Trouble { reason: here }),
+        SourceAction::Event(VolumeEvent::Trouble { reason: here }),
         SourceAction::Send(ToTarget::Refused { reason: there }),
         SourceAction::Disconnect,
     ] = &actions[..]
@@ -638,10 +652,11 @@ fn a_target_of_an_unknown_version_is_refused_and_both_sides_are_told_what_to_upg
 
 #[test]
 fn small_writes_overtake_large_ones_that_wait_but_not_for_ever_and_no_change_of_names() {
-    let mut bench = Bench::enlisted(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     let write = |bench: &mut Bench, ticket, bytes| {
-        let (kind, marks) = (SourceRequestKind::Change, MarkSet::one(MarkId(1)));
-        let change = SourceRequest { kind, bytes, marks, commutes: true };
+        let (kind, dirty_regions) =
+            (SourceRequestKind::Change, DirtyRegionSet::one(DirtyRegionId(1)));
+        let change = SourceRequest { kind, bytes, dirty_regions, commutes: true };
         let ticket = RequestTicket(ticket);
         bench.input(SourceInput::Submit { ticket, change }) == [SourceAction::Apply { ticket }]
     };
@@ -654,11 +669,11 @@ fn small_writes_overtake_large_ones_that_wait_but_not_for_ever_and_no_change_of_
 
 #[test]
 fn the_end_of_a_resync_holds_a_change_for_200_ms_or_says_that_it_cannot() {
-    let mut bench = Bench::solo(BarrierAcknowledgement::Received, WriteMode::Back);
-    bench.order(SourceOrder::Admit { full: false });
+    let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
+    bench.command(SourceCommand::Admit { full: false });
     bench.peer(PeerInput::Connected(hello(GENERATION)));
-    bench.peer(PeerInput::Marks { marks: vec![], last: true });
-    let is_warning = |it: &SourceAction| matches!(it, SourceAction::News(VolumeNews::Warning(_)));
+    bench.peer(PeerInput::DirtyRegions { dirty_regions: vec![], last: true });
+    let is_warning = |it: &SourceAction| matches!(it, SourceAction::Event(VolumeEvent::Warning(_)));
     for attempt in 1..=8 {
         // The application writes during each pass, and the last pass never ends.
         let is_held = (0..20).any(|_| {
@@ -666,7 +681,7 @@ fn the_end_of_a_resync_holds_a_change_for_200_ms_or_says_that_it_cannot() {
             let is_held = bench.submit(T, SourceRequestKind::Change, 1).is_empty();
             if !is_held {
                 bench.applied(T, ApplyOutcome::Changed);
-                bench.done(MarkId(1));
+                bench.done(DirtyRegionId(1));
             }
             is_held
         });

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use crate::{
     config::module::{BarrierAcknowledgement, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeNews},
+    effect::{Outcome, VolumeEvent},
     generation::Generation,
     ids::{ModuleId, OpId, Seq},
     replication::{
-        intent::{BatchId, MarkId, MarkSet},
+        StoreFailure,
+        intent::{BatchId, DirtyRegionId, DirtyRegionSet},
         stream::{StreamHello, ToTarget},
     },
 };
@@ -40,7 +41,7 @@ pub struct SourceRequest {
     /// Payload bytes it will put into the stream; 0 for a barrier.
     pub bytes: u32,
     /// What it changes; empty for a barrier.
-    pub marks: MarkSet,
+    pub dirty_regions: DirtyRegionSet,
     /// It changes only bytes or times, so it may overtake others of its kind that wait for room.
     pub commutes: bool,
 }
@@ -60,7 +61,7 @@ pub enum ApplyOutcome {
 
 /// What the application is told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum RequestVerdict {
+pub enum RequestDisposition {
     /// The result of the local application, good or bad; a barrier succeeded.
     AsApplied,
     /// EROFS or EIO: the right to complete changes was taken away, or the data path is closed.
@@ -71,11 +72,11 @@ pub enum RequestVerdict {
 
 /// Orders of the control loop, see [`crate::effect::VolumeRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SourceOrder {
+pub enum SourceCommand {
     /// Changes are made under this generation; takes a fence away.
     Serve {
         generation: Generation,
-        /// Nothing is acknowledged before `Solo`.
+        /// Nothing is acknowledged before `Standalone`.
         held: bool,
     },
     /// The target may connect; `full`: copy everything.
@@ -84,7 +85,7 @@ pub enum SourceOrder {
         full: bool,
     },
     /// Barriers no longer wait for the target.
-    Solo(Generation),
+    Standalone(Generation),
     /// Nothing completes as successful any more.
     Fence,
     /// End: `clean` waits for the target to hold everything.
@@ -115,11 +116,11 @@ pub enum SourceInput {
         /// Whether the disk holds everything that was applied before it was ordered.
         ok: bool,
     },
-    /// [`SourceAction::PersistMarks`] ended.
-    MarksPersisted {
+    /// [`SourceAction::PersistDirtyRegions`] ended.
+    DirtyRegionsPersisted {
         batch: BatchId,
         /// `Ok`: the marks are durable. Otherwise what the operating system said.
-        result: Result<(), String>,
+        result: Result<(), StoreFailure>,
     },
     /// [`SourceAction::SyncAll`] ended.
     Synced {
@@ -129,7 +130,7 @@ pub enum SourceInput {
     /// Something else than the application's requests changed these parts. A target that is
     /// connected is given up, and compared anew when it comes back.
     Marked {
-        marks: Vec<MarkId>,
+        dirty_regions: Vec<DirtyRegionId>,
         /// What changed them, in words.
         reason: String,
     },
@@ -151,10 +152,10 @@ pub enum SourceInput {
     /// A resynchronisation order was carried out.
     Resync(ResyncInput),
     /// An order of the control loop.
-    Order {
+    Command {
         /// Comes back in [`SourceAction::Finished`].
         op: OpId,
-        order: SourceOrder,
+        command: SourceCommand,
     },
 }
 
@@ -173,9 +174,9 @@ pub enum PeerInput {
     /// A target connected and said this; an earlier connection is gone.
     Connected(StreamHello),
     /// Parts of its copy that may differ, translated from the message of that name.
-    Marks {
-        /// The parts; [`MarkId::EVERYTHING`] if the whole copy may differ.
-        marks: Vec<MarkId>,
+    DirtyRegions {
+        /// The parts; [`DirtyRegionId::EVERYTHING`] if the whole copy may differ.
+        dirty_regions: Vec<DirtyRegionId>,
         /// No further ones follow.
         last: bool,
     },
@@ -196,14 +197,14 @@ pub enum ResyncInput {
     /// A step of comparing or copying `item` is ready to be sent. The answer, within the same
     /// call, is [`SourceAction::ShipItem`].
     Step {
-        item: MarkId,
+        item: DirtyRegionId,
         /// Payload bytes of the step.
         bytes: u32,
     },
     /// [`SourceAction::CopyItem`] ended: all its steps were shipped. An item that no longer
     /// exists is done with zero bytes.
     Done {
-        item: MarkId,
+        item: DirtyRegionId,
         bytes_compared: u64,
         /// Bytes sent because they differed.
         bytes_copied: u64,
@@ -216,7 +217,7 @@ pub enum ResyncInput {
     /// More items of the whole copy, as asked by [`SourceAction::Enumerate`].
     Items {
         /// The items, in any order, at most [`ENUMERATE_MAX`].
-        items: Vec<MarkId>,
+        items: Vec<DirtyRegionId>,
         /// There are no more.
         last: bool,
     },
@@ -229,15 +230,15 @@ pub const ENUMERATE_MAX: usize = 1_024;
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceAction {
     /// Make these marks durable in the mark log. Orders to the mark log take effect in sequence.
-    PersistMarks {
-        /// Comes back in [`SourceInput::MarksPersisted`].
+    PersistDirtyRegions {
+        /// Comes back in [`SourceInput::DirtyRegionsPersisted`].
         batch: BatchId,
-        marks: Vec<MarkId>,
+        dirty_regions: Vec<DirtyRegionId>,
     },
     /// Take these marks out of the mark log, at leisure.
-    ClearMarks { marks: Vec<MarkId> },
+    ClearDirtyRegions { dirty_regions: Vec<DirtyRegionId> },
     /// Tell the target of these marks, which it may have missed while the stream was cut.
-    TellMarks { marks: Vec<MarkId> },
+    TellDirtyRegions { dirty_regions: Vec<DirtyRegionId> },
     /// Apply a change to the local copy.
     Apply {
         /// Comes back in [`SourceInput::Applied`].
@@ -260,7 +261,7 @@ pub enum SourceAction {
     Complete {
         /// May be given to another change from now on.
         ticket: RequestTicket,
-        verdict: RequestVerdict,
+        verdict: RequestDisposition,
     },
     /// Make everything applied so far durable on the local disk.
     SyncAll,
@@ -268,7 +269,7 @@ pub enum SourceAction {
     Send(ToTarget),
     /// Put the step of [`ResyncInput::Step`] into the stream under this number.
     ShipItem {
-        item: MarkId,
+        item: DirtyRegionId,
         /// The step's place in the stream.
         seq: Seq,
     },
@@ -281,7 +282,7 @@ pub enum SourceAction {
     Discard,
     /// Compare this item with the target's and copy what differs. What is read must be read
     /// after this order.
-    CopyItem { item: MarkId },
+    CopyItem { item: DirtyRegionId },
     /// List items of the whole copy, from the beginning or from where the last list ended.
     Enumerate {
         /// `false`: go on where the last list ended.
@@ -290,10 +291,10 @@ pub enum SourceAction {
     /// Close the connection (after what was sent on it).
     Disconnect,
     /// Tell the control loop.
-    News(VolumeNews),
+    Event(VolumeEvent),
     /// An order ended.
     Finished {
-        /// The name that [`SourceInput::Order`] gave it.
+        /// The name that [`SourceInput::Command`] gave it.
         op: OpId,
         outcome: Outcome,
     },

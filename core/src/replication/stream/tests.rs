@@ -25,7 +25,7 @@ fn to_source() -> Vec<ToSource> {
             generation: GENERATION,
             resume: Some(ResumedStream { session: 5, received: Seq(9) }),
         }),
-        ToSource::Marks { items: vec![ItemKey(vec![1, 2])], everything: false, last: true },
+        ToSource::DirtyRegions { items: vec![ItemKey(vec![1, 2])], everything: false, last: true },
         ToSource::Ack { received: Seq(300), durable: Seq(2) },
         ToSource::Answer { item: ItemKey(vec![7]), body: vec![0, 255] },
         ToSource::Failed { reason: "disk".into() },
@@ -37,7 +37,7 @@ fn to_target() -> Vec<ToTarget> {
     vec![
         ToTarget::Accept { protocol: 1, session: 5, after: Seq(0), resumed: false, full: true },
         ToTarget::Refused { reason: "no".into() },
-        ToTarget::MarksHeld,
+        ToTarget::DirtyRegionsHeld,
         element(1, StreamElement::Change { change: vec![9], sync: true }),
         element(2, StreamElement::Item { item: ItemKey(vec![1]), body: vec![2] }),
         element(3, StreamElement::SyncPoint),
@@ -120,7 +120,7 @@ fn marks_with_long_names_are_spread_over_messages_that_can_be_sent() {
     let messages = super::in_messages(items.clone());
     assert_eq!(messages.concat(), items);
     for items in messages {
-        let message = ToSource::Marks { items, everything: false, last: false };
+        let message = ToSource::DirtyRegions { items, everything: false, last: false };
         message.encode(0, &mut Vec::new());
     }
 }

@@ -39,7 +39,7 @@ impl Bench {
         assert_eq!(bench.wait(Duration::ZERO), [TargetAction::Connect]);
         bench.input(TargetInput::Connected);
         let actions = bench.input(accept(10, false));
-        assert_eq!(actions, [TargetAction::SendMarks]);
+        assert_eq!(actions, [TargetAction::SendDirtyRegions]);
         bench
     }
 
@@ -49,8 +49,8 @@ impl Bench {
         bench.receive(11, CAUGHT_UP);
         assert_eq!(bench.applied(11), [TargetAction::SyncAll]);
         let actions = bench.input(TargetInput::Synced { ok: true });
-        let news = VolumeNews::CaughtUp { generation: GENERATION, bytes_copied: 5 };
-        assert_eq!(actions, [TargetAction::News(news), ack(11, 11)]);
+        let event = VolumeEvent::CaughtUp { generation: GENERATION, bytes_copied: 5 };
+        assert_eq!(actions, [TargetAction::Event(event), ack(11, 11)]);
         assert_eq!(bench.target.state(), TargetState::Following);
         bench
     }
@@ -114,7 +114,8 @@ fn a_second_connection_ends_both_and_the_next_waits_for_what_is_under_way() {
     bench.receive(12, WORK);
     bench.applied(11);
     let actions = bench.input(TargetInput::Connected);
-    let [TargetAction::Disconnect, TargetAction::News(VolumeNews::PeerLost { .. })] = &actions[..]
+    let [TargetAction::Disconnect, TargetAction::Event(VolumeEvent::PeerLost { .. })] =
+        &actions[..]
     else {
         panic!("{actions:?}");
     };
@@ -142,8 +143,9 @@ fn a_copy_that_somebody_else_has_changed_is_given_up_and_the_source_told() {
     assert_eq!(Bench::new().input(spoiled()), [], "it is compared at first anyway");
     let mut bench = Bench::following();
     let failed = ToSource::Failed { reason: "a shell wrote there".into() };
-    let news = VolumeNews::Failed { error: "a shell wrote there".into() };
-    let expected = [TargetAction::Send(failed), TargetAction::Disconnect, TargetAction::News(news)];
+    let event = VolumeEvent::Failed { error: "a shell wrote there".into() };
+    let expected =
+        [TargetAction::Send(failed), TargetAction::Disconnect, TargetAction::Event(event)];
     assert_eq!(bench.input(spoiled()), expected);
 }
 
@@ -152,8 +154,8 @@ fn a_copy_that_is_changed_while_the_stream_is_cut_neither_resumes_nor_takes_over
     let mut bench = Bench::following();
     bench.input(TargetInput::Disconnected { reason: "cut".into() });
     let actions = bench.input(TargetInput::Spoiled { error: "a shell wrote there".into() });
-    let failed = VolumeNews::Failed { error: "a shell wrote there".into() };
-    assert_eq!(actions, [TargetAction::News(failed)]);
+    let failed = VolumeEvent::Failed { error: "a shell wrote there".into() };
+    assert_eq!(actions, [TargetAction::Event(failed)]);
     assert_eq!(bench.input(TargetInput::Connected), [TargetAction::Disconnect]);
 }
 
@@ -170,7 +172,7 @@ fn a_gap_in_the_stream_ends_the_connection_and_nothing_after_it_is_carried_out()
     let mut bench = Bench::following();
     let actions = bench.receive(13, WORK);
     assert_eq!(actions[0], TargetAction::Disconnect);
-    assert!(matches!(actions[1], TargetAction::News(VolumeNews::PeerLost { .. })));
+    assert!(matches!(actions[1], TargetAction::Event(VolumeEvent::PeerLost { .. })));
     assert_eq!(bench.receive(12, WORK), []);
 }
 
@@ -179,15 +181,15 @@ fn a_target_never_acknowledges_past_a_failure() {
     let mut bench = Bench::following();
     bench.receive(12, WORK);
     bench.receive(13, WORK);
-    let result = Err("no space left on device".to_string());
+    let result = Err(crate::replication::StoreFailure("no space left on device".to_string()));
     let actions = bench.input(TargetInput::Applied { seq: Seq(12), result });
     let reason = "no space left on device".to_string();
     assert_eq!(actions[0], TargetAction::Send(ToSource::Failed { reason }));
     assert_eq!(bench.applied(13), []);
     assert_eq!(bench.input(TargetInput::BatchEnd), []);
     assert_eq!(bench.target.state(), TargetState::Failed);
-    let order = TargetOrder::Serve;
-    let actions = bench.input(TargetInput::Order { op: OpId(4), order });
+    let command = TargetCommand::Serve;
+    let actions = bench.input(TargetInput::Command { op: OpId(4), command });
     assert!(matches!(&actions[..], [TargetAction::Finished { outcome: Outcome::Failed(_), .. }]));
 }
 
@@ -195,8 +197,8 @@ fn a_target_never_acknowledges_past_a_failure() {
 fn a_promotion_ends_after_what_was_received_is_durable() {
     let mut bench = Bench::following();
     bench.receive(12, WORK);
-    let order = TargetOrder::Serve;
-    let actions = bench.input(TargetInput::Order { op: OpId(4), order });
+    let command = TargetCommand::Serve;
+    let actions = bench.input(TargetInput::Command { op: OpId(4), command });
     assert_eq!(actions, [TargetAction::Disconnect]);
     assert_eq!(bench.applied(12), [TargetAction::SyncAll]);
     let finished = TargetAction::Finished { op: OpId(4), outcome: Outcome::Done };
@@ -209,7 +211,7 @@ fn a_target_cut_in_the_middle_of_its_resynchronisation_starts_over() {
     bench.receive(11, WORK);
     bench.applied(11);
     let actions = bench.input(TargetInput::Disconnected { reason: "cut".into() });
-    assert!(matches!(&actions[..], [TargetAction::News(VolumeNews::PeerLost { .. })]));
+    assert!(matches!(&actions[..], [TargetAction::Event(VolumeEvent::PeerLost { .. })]));
     assert_eq!(bench.wait(RECONNECT_PERIOD), [TargetAction::Connect]);
     let actions = bench.input(TargetInput::Connected);
     let [TargetAction::Send(ToSource::Hello(hello))] = &actions[..] else {
@@ -236,17 +238,17 @@ fn a_target_that_had_caught_up_resumes_and_skips_what_it_has() {
 }
 
 #[test]
-fn a_refusal_is_news_once() {
+fn a_refusal_is_reported_once() {
     let mut bench = Bench { target: fresh(), now: Instant::ZERO, out: Out::new() };
-    let mut news = 0;
+    let mut event = 0;
     for _ in 0..5 {
         bench.wait(RECONNECT_PERIOD);
         bench.input(TargetInput::Connected);
         let reason = "not yet".to_string();
         let actions = bench.input(TargetInput::Message(ToTarget::Refused { reason }));
-        news += actions.iter().filter(|a| matches!(a, TargetAction::News(_))).count();
+        event += actions.iter().filter(|a| matches!(a, TargetAction::Event(_))).count();
     }
-    assert_eq!(news, 1);
+    assert_eq!(event, 1);
 }
 
 #[test]
@@ -263,7 +265,7 @@ fn a_target_keeps_the_laws_of_machines() {
     let inputs = [
         TargetInput::Connected,
         accept(10, false),
-        TargetInput::Message(ToTarget::MarksHeld),
+        TargetInput::Message(ToTarget::DirtyRegionsHeld),
         TargetInput::Received { seq: Seq(11), kind: WORK },
         TargetInput::Received { seq: Seq(12), kind: CAUGHT_UP },
         TargetInput::Applied { seq: Seq(11), result: Ok(()) },
@@ -275,7 +277,7 @@ fn a_target_keeps_the_laws_of_machines() {
         accept(7, true),
         TargetInput::Disconnected { reason: "cut".into() },
         TargetInput::Spoiled { error: "a shell wrote there".into() },
-        TargetInput::Order { op: OpId(1), order: TargetOrder::Close },
+        TargetInput::Command { op: OpId(1), command: TargetCommand::Close },
         TargetInput::Synced { ok: false },
     ];
     // Shorter than any time limit: reports of the data path must follow orders.
@@ -288,7 +290,7 @@ fn a_target_keeps_the_laws_of_machines() {
 
 fn trouble(actions: &[TargetAction]) -> Vec<&str> {
     let told = actions.iter().filter_map(|action| match action {
-        TargetAction::News(VolumeNews::Trouble { reason }) => Some(reason.as_str()),
+        TargetAction::Event(VolumeEvent::Trouble { reason }) => Some(reason.as_str()),
         _ => None,
     });
     told.collect()

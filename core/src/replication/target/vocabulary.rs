@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use crate::{
-    effect::{Outcome, VolumeNews},
+    effect::{Outcome, VolumeEvent},
     generation::Generation,
     ids::{ModuleId, OpId, Seq},
-    replication::stream::{ItemKey, StreamElement, ToSource, ToTarget},
+    replication::{
+        StoreFailure,
+        stream::{ItemKey, StreamElement, ToSource, ToTarget},
+    },
 };
 
 /// What a target needs to know beforehand.
@@ -23,7 +26,7 @@ pub struct TargetConfig {
 
 /// Orders of the control loop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TargetOrder {
+pub enum TargetCommand {
     /// Carry out what was received, make it durable, end: `Serve` or `Close` follows.
     Settle,
     /// The same, and this node becomes source.
@@ -53,7 +56,7 @@ pub enum TargetInput {
     Applied {
         seq: Seq,
         /// Whether the copy now is as the element says; otherwise the system's message.
-        result: Result<(), String>,
+        result: Result<(), StoreFailure>,
     },
     /// [`TargetAction::SyncAll`] ended.
     Synced {
@@ -67,10 +70,10 @@ pub enum TargetInput {
         error: String,
     },
     /// An order of the control loop.
-    Order {
+    Command {
         /// Comes back in [`TargetAction::Finished`].
         op: OpId,
-        order: TargetOrder,
+        command: TargetCommand,
     },
 }
 
@@ -112,10 +115,10 @@ pub enum TargetAction {
     Connect,
     Disconnect,
     Send(ToSource),
-    /// Send all local marks as [`ToSource::Marks`], the last message with `last: true`.
-    SendMarks,
+    /// Send all local marks as [`ToSource::DirtyRegions`], the last message with `last: true`.
+    SendDirtyRegions,
     /// The source holds these marks durably: take them all out of the local mark log.
-    ForgetMarks,
+    ForgetDirtyRegions,
     /// Make these marks durable in the local mark log, before any later element is carried out.
     Mark(Vec<ItemKey>),
     /// Take these marks out of the local mark log, at leisure.
@@ -129,10 +132,10 @@ pub enum TargetAction {
     /// Make everything carried out so far durable (what was reported by `Applied`).
     SyncAll,
     /// Tell the control loop.
-    News(VolumeNews),
+    Event(VolumeEvent),
     /// An order ended.
     Finished {
-        /// The name that [`TargetInput::Order`] gave it.
+        /// The name that [`TargetInput::Command`] gave it.
         op: OpId,
         outcome: Outcome,
     },

@@ -10,13 +10,18 @@ use crate::{
     resource::ResourceState,
     status::{Phase, State},
     wire::message::{
-        Claim, ClaimVerdict, FarmHeartbeat, FarmSummary, Heartbeat, MirrorSummary, WitnessReply,
-        WitnessRequest, WitnessVerb, WitnessVerdict,
+        Claim, ClaimDecision, FarmHeartbeat, FarmSummary, Heartbeat, MirrorSummary, WitnessAnswer,
+        WitnessReply, WitnessRequest, WitnessVerb,
     },
 };
 
 fn generation(number: u32) -> Generation {
-    Generation { number, creator: NodeId(1), nonce: 0x0102_0304_0506_0708, origin: Origin::Solo }
+    Generation {
+        number,
+        creator: NodeId(1),
+        nonce: 0x0102_0304_0506_0708,
+        origin: Origin::Standalone,
+    }
 }
 
 fn heartbeat() -> Message {
@@ -26,7 +31,7 @@ fn heartbeat() -> Message {
         copy: CopyState::Consistent,
         peer_in_sync: true,
     };
-    let beat = MirrorSummary {
+    let summary = MirrorSummary {
         module: ModuleId(1),
         signature: 0xfeed,
         state: State::Prim,
@@ -49,26 +54,26 @@ fn heartbeat() -> Message {
         incarnation: Incarnation(5),
         number: 300,
         heard: Some((Incarnation(6), 299)),
-        modules: vec![beat],
+        modules: vec![summary],
     })
 }
 
 #[test]
 fn the_heartbeat_of_a_full_node_fits_into_a_datagram() {
     let Message::Heartbeat(mut heartbeat) = heartbeat() else { unreachable!("it is one") };
-    let mut beat = heartbeat.modules.remove(0);
+    let mut summary = heartbeat.modules.remove(0);
     let long = Generation { number: u32::MAX, nonce: u64::MAX, ..generation(1) };
-    beat.lineage.current = Some(long);
-    beat.lineage.ancestors = vec![long; ANCESTORS_MAX];
-    beat.signature = u64::MAX;
-    beat.editions = Some(Editions { own: u32::MAX.into(), peer: u32::MAX.into() });
-    beat.resources = vec![ResourceState::Down; 16];
-    heartbeat.modules = vec![beat; MODULES_MAX];
+    summary.lineage.current = Some(long);
+    summary.lineage.ancestors = vec![long; ANCESTORS_MAX];
+    summary.signature = u64::MAX;
+    summary.editions = Some(Editions { own: u32::MAX.into(), peer: u32::MAX.into() });
+    summary.resources = vec![ResourceState::Down; 16];
+    heartbeat.modules = vec![summary; MODULES_MAX];
     encode(VERSION_NEWEST, &Message::Heartbeat(heartbeat)).expect("it fits");
 }
 
 fn farms() -> Message {
-    let beat = FarmSummary {
+    let summary = FarmSummary {
         module: ModuleId(3),
         signature: 0xfeed,
         state: State::Up,
@@ -86,7 +91,7 @@ fn farms() -> Message {
         incarnation: Incarnation(5),
         number: 300,
         heard: None,
-        farms: vec![beat],
+        farms: vec![summary],
     })
 }
 
@@ -105,11 +110,11 @@ fn samples() -> Vec<Message> {
         in_sync: vec![NodeId(0), NodeId(1)],
     };
     let request = WitnessRequest { nonce: 7, incarnation: Incarnation(5), verb };
-    let verdict = WitnessVerdict::Granted { epoch: Epoch(9), generation: None, in_sync: vec![] };
+    let verdict = WitnessAnswer::Granted { epoch: Epoch(9), generation: None, in_sync: vec![] };
     vec![
         heartbeat(),
         Message::Claim { module, claim },
-        Message::ClaimReply { module, nonce: 1, verdict: ClaimVerdict::RefusedLineage },
+        Message::ClaimReply { module, nonce: 1, verdict: ClaimDecision::RefusedLineage },
         Message::Witness { module, request },
         Message::WitnessReply { module, reply: WitnessReply { nonce: 7, verdict } },
         farms(),
@@ -189,9 +194,9 @@ fn left_over_bytes_are_malformed() {
 
 #[test]
 fn a_message_that_is_too_large_is_refused_before_it_is_sent() {
-    let Message::Heartbeat(mut beat) = heartbeat() else { unreachable!("a heartbeat") };
-    beat.modules = vec![beat.modules[0].clone(); 2_000];
-    assert_eq!(encode(VERSION_NEWEST, &Message::Heartbeat(beat)), Err(MessageTooLarge));
+    let Message::Heartbeat(mut summary) = heartbeat() else { unreachable!("a heartbeat") };
+    summary.modules = vec![summary.modules[0].clone(); 2_000];
+    assert_eq!(encode(VERSION_NEWEST, &Message::Heartbeat(summary)), Err(MessageTooLarge));
 }
 
 proptest! {

@@ -30,12 +30,12 @@ use super::clients::next_request;
 use crate::machines::ClientNamespace;
 
 /// How long a client waits for one connection and its first answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_LIMIT: Duration = Duration::from_secs(2);
 /// The same for a client that tries only once: TCP repeats a lost segment after 1 s and after 3 s.
-const PATIENCE_ONCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT_ONCE: Duration = Duration::from_secs(10);
 /// How long a slow connection may take to answer until it counts as broken: TCP repeats lost
 /// segments at growing intervals, after 3 s and then after 6 s.
-const PATIENCE_FIRST: Duration = Duration::from_secs(8);
+const WAIT_LIMIT_FIRST: Duration = Duration::from_secs(8);
 /// Clients that ask at the same time in [`ask_each`].
 const AT_ONCE: usize = 64;
 
@@ -285,7 +285,7 @@ impl CrowdClient {
         let mut again = false;
         loop {
             let (from, to) = (self.from, self.common.to);
-            attempts.spawn(timeout(PATIENCE, connect(from, to)));
+            attempts.spawn(timeout(WAIT_LIMIT, connect(from, to)));
             let pause = sleep(self.retry);
             tokio::pin!(pause);
             loop {
@@ -333,7 +333,7 @@ impl CrowdClient {
                         self.note(asked, &other, false);
                         // Another connection answered first. If this one answers too, it was slow
                         // and not broken.
-                        if !matches!(timeout(PATIENCE_FIRST, &mut asking).await, Ok(Ok(_))) {
+                        if !matches!(timeout(WAIT_LIMIT_FIRST, &mut asking).await, Ok(Ok(_))) {
                             self.broke(node);
                         }
                         entered = other;
@@ -423,7 +423,7 @@ pub fn ask_each(from: &[IpAddr], to: SocketAddr) -> io::Result<Vec<io::Result<(S
         loop {
             while next < from.len() && asking.len() < AT_ONCE {
                 let (index, client) = (next, from[next]);
-                let asked = timeout(PATIENCE_ONCE, connect(client, to));
+                let asked = timeout(WAIT_LIMIT_ONCE, connect(client, to));
                 asking.spawn(async move { (index, asked.await) });
                 next += 1;
             }

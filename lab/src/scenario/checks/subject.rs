@@ -80,10 +80,11 @@ impl CheckerSetup {
     /// Reads the checkers of a setup; `application` is the port of the application.
     pub(in crate::scenario) fn new(
         setup: &ClusterSetup,
-        (program, application): (&Path, u16),
+        program: &Path,
+        application: u16,
         scale: f64,
     ) -> Self {
-        let mut found = Self { service: guard(setup, scale), ..Self::default() };
+        let mut found = Self { service: watchdog(setup, scale), ..Self::default() };
         let helpers = HelperPrograms { program, application, started: Vec::new() };
         let mut writer = CheckerWriter { setup, helpers, scale, number: 0 };
         let checks = &setup.checks;
@@ -163,11 +164,11 @@ impl CheckerSetup {
 }
 
 /// The loop guard's attributes of `<service>`.
-fn guard(setup: &ClusterSetup, scale: f64) -> String {
-    let guard = &setup.guard;
+fn watchdog(setup: &ClusterSetup, scale: f64) -> String {
+    let watchdog = &setup.watchdog;
     let seconds = |span: Duration| span.mul_f64(scale).as_secs();
-    let retry = guard.retry.map_or("off".to_owned(), |retry| seconds(retry).max(1).to_string());
-    let failure = match guard.on_start_failure {
+    let retry = watchdog.retry.map_or("off".to_owned(), |retry| seconds(retry).max(1).to_string());
+    let failure = match watchdog.on_start_failure {
         StartFailure::Stop => "stop",
         StartFailure::Failover => "failover",
         StartFailure::Ignore => "ignore",
@@ -175,8 +176,8 @@ fn guard(setup: &ClusterSetup, scale: f64) -> String {
     format!(
         " maxloop=\"{}\" loop_interval=\"{}s\" maxloop_retry=\"{retry}\" \
          onstartfailure=\"{failure}\"",
-        guard.maxloop,
-        seconds(guard.interval)
+        watchdog.maxloop,
+        seconds(watchdog.interval)
     )
 }
 
@@ -311,7 +312,7 @@ impl CheckerWriter<'_> {
                 let subject = CheckerSubject::Outside { addr: outside, service: false };
                 (subject, vec![("addr", outside.to_string())])
             }
-            LaboratoryTarget::Card => {
+            LaboratoryTarget::Nic => {
                 let nets = self.setup.nets.clamp(1, 2);
                 let network = (0..nets).find(|net| *ident == format!("net{net}"));
                 let none = CheckerSubject::Nothing("no network of the cluster has that name");

@@ -82,7 +82,8 @@ impl OutsideMachine {
         machine: &LaboratoryMachine,
         name: &str,
         node: Ipv4Addr,
-        (fails, nodes): (bool, &[Ipv4Addr]),
+        fails: bool,
+        nodes: &[Ipv4Addr],
     ) -> Result<bool> {
         let key = (name.to_owned(), node);
         let changed = if fails { self.failing.insert(key) } else { self.failing.remove(&key) };

@@ -42,7 +42,7 @@ const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: farm\r\n\r\n";
 
 /// What became of a client, with its number; an address is the client's own.
 #[derive(Debug)]
-pub(super) enum ClientNews {
+pub(super) enum ClientEvent {
     /// The node of that name took it.
     Taken(u32, String),
     /// Its connection was refused.
@@ -57,7 +57,7 @@ pub(super) enum ClientNews {
 #[derive(Debug)]
 pub(super) struct ScenarioClients {
     common: Arc<ClientsState>,
-    news: mpsc::Receiver<ClientNews>,
+    event: mpsc::Receiver<ClientEvent>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -69,7 +69,7 @@ struct ClientsState {
     ending: AtomicBool,
     waiting: AtomicUsize,
     answered: AtomicU64,
-    news: mpsc::Sender<ClientNews>,
+    event: mpsc::Sender<ClientEvent>,
 }
 
 impl ScenarioClients {
@@ -78,7 +78,7 @@ impl ScenarioClients {
         let machine = stage.node(HostId::C);
         let addresses = add_addresses(&stage.cluster, machine, ADDRESSES)?;
         let place = stage.cluster.place(machine)?;
-        let (sender, news) = mpsc::channel();
+        let (sender, event) = mpsc::channel();
         let common = Arc::new(ClientsState {
             to: (ScenarioCluster::virtual_address(), PORT).into(),
             scale,
@@ -86,7 +86,7 @@ impl ScenarioClients {
             ending: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
             answered: AtomicU64::new(0),
-            news: sender,
+            event: sender,
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let here = Arc::clone(&common);
@@ -95,7 +95,7 @@ impl ScenarioClients {
             place.move_in().expect("root may enter a namespace that it made");
             runtime.block_on(come(&here, &addresses, every));
         });
-        Ok(Self { common, news, thread: Some(thread.context("a thread for the clients")?) })
+        Ok(Self { common, event, thread: Some(thread.context("a thread for the clients")?) })
     }
 
     pub(super) fn switch(&self, on: bool) {
@@ -107,8 +107,8 @@ impl ScenarioClients {
     }
 
     /// News since the last call.
-    pub(super) fn news(&self) -> Vec<ClientNews> {
-        self.news.try_iter().collect()
+    pub(super) fn event(&self) -> Vec<ClientEvent> {
+        self.event.try_iter().collect()
     }
 
     /// Ends all clients and waits for their thread.
@@ -165,11 +165,11 @@ impl ScenarioClient {
         self.common.waiting.fetch_add(1, Ordering::Relaxed);
         let (stream, node) = self.enter().await;
         self.common.waiting.fetch_sub(1, Ordering::Relaxed);
-        self.tell(ClientNews::Taken(self.number, node));
+        self.tell(ClientEvent::Taken(self.number, node));
         let stayed = self.stay(stream).await;
         self.tell(match stayed {
-            Ok(()) => ClientNews::Ended(self.number),
-            Err(error) => ClientNews::Broken(self.number, self.from, error),
+            Ok(()) => ClientEvent::Ended(self.number),
+            Err(error) => ClientEvent::Broken(self.number, self.from, error),
         });
     }
 
@@ -181,7 +181,7 @@ impl ScenarioClient {
                 Ok(Ok(entered)) => return entered,
                 Ok(Err(error)) => {
                     if error.kind() == io::ErrorKind::ConnectionRefused {
-                        self.tell(ClientNews::Refused(self.number, self.from));
+                        self.tell(ClientEvent::Refused(self.number, self.from));
                     }
                     sleep(retry).await;
                 }
@@ -245,8 +245,8 @@ impl ScenarioClient {
         }
     }
 
-    fn tell(&self, news: ClientNews) {
+    fn tell(&self, event: ClientEvent) {
         // At the end of the run nobody receives it any more.
-        let _ = self.common.news.send(news);
+        let _ = self.common.event.send(event);
     }
 }

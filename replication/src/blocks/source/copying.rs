@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use havre_core::{
     ids::Seq,
     replication::{
-        intent::MarkId,
+        intent::DirtyRegionId,
         source::{ENUMERATE_MAX, ResyncInput, SourceInput},
         stream::{STREAM_PROTOCOL_HOLES, StreamElement},
     },
@@ -20,7 +20,7 @@ use super::{BlockSource, BlockSourceHost};
 use crate::{
     blocks::{
         BlockBuffer, BlockDisks as _, BlockGeometry, DiskExtent, DiskFailure, DiskJob, DiskWork,
-        buffer::is_zero, frame::BlockStep, mark_of, work::JobPurpose,
+        buffer::is_zero, dirty_region_of, frame::BlockStep, work::JobPurpose,
     },
     driver::SourceDriver as _,
 };
@@ -49,7 +49,7 @@ pub(super) struct RegionCopies {
     geometry: BlockGeometry,
     copies: Vec<CopiedRegion>,
     /// For each region whose copy has begun: the pieces that were written since.
-    written: BTreeMap<MarkId, u64>,
+    written: BTreeMap<DirtyRegionId, u64>,
     buffers: Vec<BlockBuffer>,
     /// Counts resynchronisations, so that the reads of an earlier one are ignored.
     round: u64,
@@ -101,7 +101,7 @@ impl RegionCopies {
         written.and_modify(|set| *set |= self.geometry.pieces(region, extent));
     }
 
-    pub(super) fn answered(&mut self, item: MarkId, differing: u64) {
+    pub(super) fn answered(&mut self, item: DirtyRegionId, differing: u64) {
         let geometry = self.geometry;
         if let Some(copy) = self.find(item).filter(|copy| copy.stage == CopyStage::Comparing) {
             let pieces = differing & geometry.pieces(copy.region, copy.region);
@@ -109,7 +109,7 @@ impl RegionCopies {
         }
     }
 
-    fn find(&mut self, item: MarkId) -> Option<&mut CopiedRegion> {
+    fn find(&mut self, item: DirtyRegionId) -> Option<&mut CopiedRegion> {
         self.copies.iter_mut().find(|copy| self.geometry.mark_at(copy.region) == item)
     }
 }
@@ -191,7 +191,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
         let geometry = self.copies.geometry;
         let item = if let BlockStep::Survey(_) = step {
             self.copies.surveyed = Some(found);
-            MarkId::EVERYTHING
+            DirtyRegionId::EVERYTHING
         } else {
             let item = geometry.mark_at(extent);
             let copy = self.copies.find(item).expect("a copy outlives its reads");
@@ -232,7 +232,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
             let regions = (first..disks.regions(disk)).take(ENUMERATE_MAX).collect();
             return self.list(regions);
         }
-        let region = disks.extent_of(mark_of(disk, first));
+        let region = disks.extent_of(dirty_region_of(disk, first));
         self.copies.survey_due = Some(DiskWork::Survey { region, shape: None });
     }
 
@@ -256,7 +256,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
         let end = regions.get(ENUMERATE_MAX - 1).map_or(disks.regions(disk), |last| last + 1);
         self.copies.holes += end - first - regions.len() as u64;
         self.copies.listed = if end == disks.regions(disk) { (disk + 1, 0) } else { (disk, end) };
-        let items = regions.into_iter().map(|region| mark_of(disk, region)).collect();
+        let items = regions.into_iter().map(|region| dirty_region_of(disk, region)).collect();
         let last = disks.shape(self.copies.listed.0).is_none();
         self.tell(SourceInput::Resync(ResyncInput::Items { items, last }));
     }

@@ -1,12 +1,12 @@
 //! The initiator's requests on their way through the source's machine.
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     ids::Seq,
     replication::{
-        intent::MarkSet,
+        intent::DirtyRegionSet,
         source::{
-            ApplyOutcome, RequestTicket, RequestVerdict, SourceInput, SourceRequest,
+            ApplyOutcome, RequestDisposition, RequestTicket, SourceInput, SourceRequest,
             SourceRequestKind,
         },
         stream::StreamElement,
@@ -47,24 +47,24 @@ impl<H: BlockSourceHost> BlockSource<H> {
         let geometry = self.host.disks().geometry();
         let change = |kind| {
             let bytes = step_of(operation).data_bytes(extent, geometry) as u32;
-            SourceRequest { kind, bytes, marks: geometry.marks(extent), commutes }
+            SourceRequest { kind, bytes, dirty_regions: geometry.dirty_regions(extent), commutes }
         };
         let change = match operation {
-            _ if self.is_fenced => return self.complete(ticket, RequestVerdict::Fenced),
+            _ if self.is_fenced => return self.complete(ticket, RequestDisposition::Fenced),
             BlockOperation::Read => return self.apply(ticket),
             // Formatting frees a whole disk, which would mark all of it, one sync at a time. The
             // target has these zeros, or they are marked, or on their way.
             BlockOperation::Zero
                 if !self.jobs.changes(extent) && self.host.disks().is_hole(extent) =>
             {
-                return self.complete(ticket, RequestVerdict::AsApplied);
+                return self.complete(ticket, RequestDisposition::AsApplied);
             }
             BlockOperation::Write | BlockOperation::Zero => change(SourceRequestKind::Change),
             BlockOperation::WriteThrough => change(SourceRequestKind::ChangeAndBarrier),
             BlockOperation::Flush => SourceRequest {
                 kind: SourceRequestKind::Barrier,
                 bytes: 0,
-                marks: MarkSet::default(),
+                dirty_regions: DirtyRegionSet::default(),
                 commutes,
             },
         };
@@ -94,7 +94,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
         let (operation, extent) = (taken.request.operation, taken.request.extent);
         result.unwrap_or_else(|failure| self.warn(failure.text));
         if operation == BlockOperation::Read {
-            return self.complete(ticket, RequestVerdict::AsApplied);
+            return self.complete(ticket, RequestDisposition::AsApplied);
         }
         let geometry = self.host.disks().geometry();
         let applied = match failure {
@@ -105,22 +105,25 @@ impl<H: BlockSourceHost> BlockSource<H> {
             Some(Broken) => ApplyOutcome::DiskFailed,
             Some(_) => ApplyOutcome::Unsure,
         };
-        let marks = geometry.marks(extent);
-        for mark in marks.as_slice() {
-            self.copies.note_change(self.host.disks().extent_of(*mark), extent);
+        let dirty_regions = geometry.dirty_regions(extent);
+        for dirty_region in dirty_regions.as_slice() {
+            self.copies.note_change(self.host.disks().extent_of(*dirty_region), extent);
         }
         self.input(SourceInput::Applied { ticket, applied });
         if applied == ApplyOutcome::Unsure && self.machine().ships() {
             // What the disk made of it is known only after comparing.
-            let marks = marks.as_slice().to_vec();
-            self.input(SourceInput::Marked { marks, reason: "a write failed halfway".into() });
+            let dirty_regions = dirty_regions.as_slice().to_vec();
+            self.input(SourceInput::Marked {
+                dirty_regions,
+                reason: "a write failed halfway".into(),
+            });
         }
     }
 
     pub(super) fn warn(&mut self, text: String) {
         if self.now >= self.complain_at {
             self.complain_at = self.now + COMPLAINT_PERIOD;
-            self.event(VolumeNews::Warning(text));
+            self.event(VolumeEvent::Warning(text));
         }
     }
 
@@ -135,12 +138,12 @@ impl<H: BlockSourceHost> BlockSource<H> {
         self.host.ship(seq, element, [&step.encode(request.extent), data]);
     }
 
-    pub(super) fn complete_request(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
+    pub(super) fn complete_request(&mut self, ticket: RequestTicket, verdict: RequestDisposition) {
         let taken = self.taken[ticket.0 as usize].take().expect("a request is completed once");
         let result = match verdict {
-            RequestVerdict::AsApplied => taken.result,
-            RequestVerdict::Fenced => Err(BlockFault::Fenced),
-            RequestVerdict::LocalFailure => Err(BlockFault::Failed),
+            RequestDisposition::AsApplied => taken.result,
+            RequestDisposition::Fenced => Err(BlockFault::Fenced),
+            RequestDisposition::LocalFailure => Err(BlockFault::Failed),
         };
         self.host.complete(taken.request, result);
     }

@@ -6,19 +6,19 @@ use proptest::prelude::*;
 use super::*;
 
 const PAGE_BYTES: u64 = 4096;
-const MARK: MarkId = MarkId(1);
+const MARK: DirtyRegionId = DirtyRegionId(1);
 
-fn region() -> MarkedItem {
-    MarkedItem::Region { file: Location::new(0, *b"f"), index: 1 }
+fn region() -> DirtyItem {
+    DirtyItem::Region { file: Location::new(0, *b"f"), index: 1 }
 }
 
-fn write(changes: &mut MarkedChanges, page: u64) {
+fn write(changes: &mut DirtyChanges, page: u64) {
     let start = REGION_BYTES + page * PAGE_BYTES;
     changes.changed(MARK, &region(), Some(&(start..start + 1)));
 }
 
 /// First page and end of each run.
-fn taken(changes: &mut MarkedChanges) -> Option<Vec<(u64, u64)>> {
+fn taken(changes: &mut DirtyChanges) -> Option<Vec<(u64, u64)>> {
     let pages = changes.take(MARK, region()).pages?;
     Some(
         pages
@@ -30,7 +30,7 @@ fn taken(changes: &mut MarkedChanges) -> Option<Vec<(u64, u64)>> {
 
 #[test]
 fn a_mark_of_unknown_origin_is_compared_once() {
-    let mut changes = MarkedChanges::default();
+    let mut changes = DirtyChanges::default();
     write(&mut changes, 3);
     assert_eq!(taken(&mut changes), None);
     write(&mut changes, 5);
@@ -39,7 +39,7 @@ fn a_mark_of_unknown_origin_is_compared_once() {
 
 #[test]
 fn pages_outlive_a_lost_connection_unless_they_were_on_their_way() {
-    let mut changes = MarkedChanges::default();
+    let mut changes = DirtyChanges::default();
     changes.begin(MARK, &region());
     write(&mut changes, 3);
     changes.discard();
@@ -54,7 +54,7 @@ proptest! {
     fn runs_are_exactly_the_pages_that_were_touched(
         writes in prop::collection::vec((0..3 * REGION_BYTES, 1..300_000_u64), 0..8),
     ) {
-        let mut changes = MarkedChanges::default();
+        let mut changes = DirtyChanges::default();
         changes.begin(MARK, &region());
         for (start, len) in &writes {
             changes.changed(MARK, &region(), Some(&(*start..start + len)));

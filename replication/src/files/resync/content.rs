@@ -55,7 +55,8 @@ pub(super) struct AskedRegion {
 impl CopiedFile {
     pub(super) fn new(
         place: Location,
-        (open, status): (Handle, InodeStatus),
+        open: Handle,
+        status: InodeStatus,
         geometry: FileGeometry,
     ) -> Self {
         Self { place, open, status, geometry, is_linked: false }

@@ -8,7 +8,7 @@ use std::{collections::HashMap, iter::successors};
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        item::{ListedEntry, MarkedItem, MissingPart, ResyncStep, StepAnswer},
+        item::{DirtyItem, ListedEntry, MissingPart, ResyncStep, StepAnswer},
         record::Location,
         stream::STREAM_PROTOCOL_LINKS,
     },
@@ -28,7 +28,7 @@ use crate::{
     fs::{InodeKind, InodeStatus, found},
 };
 
-mod directories;
+pub(crate) mod directories;
 mod linked;
 #[cfg(test)]
 mod tests;
@@ -92,32 +92,32 @@ impl ResyncSource {
     /// because its mark is spent, and something new may take its name without such a mark.
     pub fn copy(
         &mut self,
-        orders: &[CopyOrder],
+        commands: &[CopyOrder],
         link: &mut dyn StepLink,
     ) -> Result<CopyTally, CopyStop> {
         let mut talk = Conversation::new(link);
-        let is_region = |order: &CopyOrder| matches!(order.item, MarkedItem::Region { .. });
-        for run in orders.chunk_by(|one, next| is_region(one) && is_region(next)) {
+        let is_region = |command: &CopyOrder| matches!(command.item, DirtyItem::Region { .. });
+        for run in commands.chunk_by(|one, next| is_region(one) && is_region(next)) {
             // A cached descriptor follows its directory when that is renamed, but an item names a
             // path.
             self.places.forget_parents();
             self.links.compared.clear();
             self.links.compared_upto = self.counter.now();
-            let due: Vec<&CopyOrder> = run.iter().filter(|order| self.is_due(order)).collect();
+            let due: Vec<&CopyOrder> = run.iter().filter(|command| self.is_due(command)).collect();
             let (Some(first), talk) = (due.first(), &mut talk) else { continue };
-            let changed = due.iter().map(|order| order.changed).max().unwrap_or_default();
+            let changed = due.iter().map(|command| command.changed).max().unwrap_or_default();
             self.changed = changed.min(self.counter.now());
             match (&first.item, &first.names) {
-                (MarkedItem::Region { .. }, _) => self.regions(&due, talk),
-                (MarkedItem::File { file }, _) => self.compare(file, CopyDepth::Deep, talk),
-                (MarkedItem::Attributes { at }, _) => self.inspect(at, talk),
-                (MarkedItem::Entries { directory }, Some(names)) if self.is_exact => {
+                (DirtyItem::Region { .. }, _) => self.regions(&due, talk),
+                (DirtyItem::File { file }, _) => self.compare(file, CopyDepth::Deep, talk),
+                (DirtyItem::Attributes { at }, _) => self.inspect(at, talk),
+                (DirtyItem::Entries { directory }, Some(names)) if self.is_exact => {
                     self.some_entries(directory, names, talk)
                 }
-                (MarkedItem::Entries { directory }, _) => {
+                (DirtyItem::Entries { directory }, _) => {
                     self.directory(directory, CopyDepth::Shallow, talk)
                 }
-                (MarkedItem::Tree { directory }, _) => {
+                (DirtyItem::Tree { directory }, _) => {
                     self.directory(directory, CopyDepth::Deep, talk)
                 }
             }?;
@@ -130,7 +130,7 @@ impl ResyncSource {
         let place = item.place();
         let carried = |place: &Location| self.whole.get(place).is_some_and(|upto| upto >= changed);
         let came = match item {
-            MarkedItem::Attributes { .. } => false,
+            DirtyItem::Attributes { .. } => false,
             _ => carried(place) || place.split().is_some_and(|(parent, _)| carried(&parent)),
         };
         !came && !self.places.excludes(place)
@@ -151,7 +151,8 @@ impl ResyncSource {
     }
 
     fn open(&self, place: &Location) -> Result<Option<CopiedFile>, CopyStop> {
-        let file = |found| CopiedFile::new(place.clone(), found, self.places.geometry());
+        let file =
+            |(open, status)| CopiedFile::new(place.clone(), open, status, self.places.geometry());
         Ok(open_file(&self.places, place)?.map(file))
     }
 
@@ -163,37 +164,37 @@ impl ResyncSource {
     /// Asks about all regions first. No name changes on the target until all are mended.
     fn regions(
         &mut self,
-        orders: &[&CopyOrder],
+        commands: &[&CopyOrder],
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
         let (mut asked, mut others, mut linked) = (Vec::new(), Vec::new(), Vec::new());
-        for order in orders {
-            let MarkedItem::Region { file, index } = &order.item else { continue };
+        for command in commands {
+            let DirtyItem::Region { file, index } = &command.item else { continue };
             match self.open(file)? {
-                Some(file) if self.is_linked(&file.status) => linked.push((file, *index, order)),
+                Some(file) if self.is_linked(&file.status) => linked.push((file, *index, command)),
                 Some(file) => {
-                    asked.push((file.ask(*index, order.pages.clone(), talk)?, file, order))
+                    asked.push((file.ask(*index, command.pages.clone(), talk)?, file, command))
                 }
-                None => others.push(order),
+                None => others.push(command),
             }
         }
-        for (region, file, order) in asked {
+        for (region, file, command) in asked {
             match file.mend(region, talk)? {
                 Presence::There => file.finish(talk)?,
-                Presence::Absent => others.push(order),
+                Presence::Absent => others.push(command),
             }
         }
-        for (file, index, order) in linked {
-            if let Some(file) = self.join(order.item.place(), Some(file), talk)? {
-                match file.mend(file.ask(index, order.pages.clone(), talk)?, talk)? {
+        for (file, index, command) in linked {
+            if let Some(file) = self.join(command.item.place(), Some(file), talk)? {
+                match file.mend(file.ask(index, command.pages.clone(), talk)?, talk)? {
                     Presence::There => file.finish(talk)?,
                     Presence::Absent => return Err(CopyStop::VANISHED),
                 }
             }
         }
-        for order in others {
-            if self.is_due(order) {
-                self.replace(order.item.place(), InodeKind::File, talk)?;
+        for command in others {
+            if self.is_due(command) {
+                self.replace(command.item.place(), InodeKind::File, talk)?;
             }
         }
         Ok(())

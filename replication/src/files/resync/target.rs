@@ -9,7 +9,7 @@ use std::{
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        item::{Digest, EntryKind, ListedEntry, MarkedItem, MissingPart, ResyncStep, StepAnswer},
+        item::{Digest, DirtyItem, EntryKind, ListedEntry, MissingPart, ResyncStep, StepAnswer},
         record::{Location, RenameMode},
         stream::STREAM_PROTOCOL_LINKS,
     },
@@ -19,7 +19,7 @@ use super::scan::{decode_xattrs, entry_at, open_file, region_digests, small_dige
 use crate::{
     files::{
         directories::{EntryInDirectory, ReplicatedDirectories},
-        dirty_set::{DirtySet, OwnMark},
+        dirty_set::{DirtySet, OwnDirtyRegion},
         quarantine::{self, FileQuarantine},
         removal,
     },
@@ -59,6 +59,18 @@ pub struct ResyncTarget {
     listed: Option<(Location, Vec<Vec<u8>>)>,
 }
 
+/// The index of a region, and the size that its file has on the primary.
+struct FileRegion {
+    size: u64,
+    index: u32,
+}
+
+/// The secondary's directories and its dirty set.
+pub(crate) struct SecondaryCopy<'a> {
+    pub(crate) places: &'a mut ReplicatedDirectories,
+    pub(crate) dirty: &'a mut DirtySet,
+}
+
 impl ResyncTarget {
     /// Makes one; `aside` quarantines what differs. `stamp` is the time in seconds since 1970.
     pub fn new(aside: Option<FileQuarantine>, stamp: u64, protocol: u16) -> Self {
@@ -87,13 +99,17 @@ impl ResyncTarget {
     ) -> io::Result<Option<StepAnswer>> {
         match step {
             ResyncStep::List { directory, after, ends, entries } => {
-                return self.list((places, dirty), directory, (after, *ends), entries).map(Some);
+                return self
+                    .list(SecondaryCopy { places, dirty }, directory, after, *ends, entries)
+                    .map(Some);
             }
             ResyncStep::Inspect { at, entry } => {
                 return self.inspect(places, dirty, at, entry).map(Some);
             }
             ResyncStep::Link { at, identity, entry } => {
-                return self.link((places, dirty), (at, *identity), entry, payload).map(Some);
+                return self
+                    .link(SecondaryCopy { places, dirty }, at, *identity, entry, payload)
+                    .map(Some);
             }
             ResyncStep::Compare { file, size, index, digests }
             | ResyncStep::CompareLinked { file, size, index, digests } => {
@@ -105,7 +121,15 @@ impl ResyncTarget {
                     self.links.forget(file);
                 }
                 let Some(found) = found else { return Ok(Some(StepAnswer::Absent)) };
-                return self.compare(places, (file, found), (*size, *index), digests).map(Some);
+                return self
+                    .compare(
+                        places,
+                        file,
+                        found,
+                        FileRegion { size: *size, index: *index },
+                        digests,
+                    )
+                    .map(Some);
             }
             ResyncStep::Renamed { from, to } => self.renamed(places, from, to)?,
             ResyncStep::Linked { from, to } => linked(places, from, to)?,
@@ -131,8 +155,9 @@ impl ResyncTarget {
     fn compare(
         &mut self,
         places: &ReplicatedDirectories,
-        (file, (open, status)): (&Location, (Handle, InodeStatus)),
-        (size, index): (u64, u32),
+        file: &Location,
+        (open, status): (Handle, InodeStatus),
+        FileRegion { size, index }: FileRegion,
         digests: &[Digest],
     ) -> io::Result<StepAnswer> {
         let own = if self.rewriting {
@@ -190,9 +215,10 @@ impl ResyncTarget {
 
     fn list(
         &mut self,
-        (places, dirty): (&mut ReplicatedDirectories, &mut DirtySet),
+        SecondaryCopy { places, dirty }: SecondaryCopy<'_>,
         directory: &Location,
-        (after, ends): (&[u8], bool),
+        after: &[u8],
+        ends: bool,
         entries: &[ListedEntry],
     ) -> io::Result<StepAnswer> {
         let Some(dir) = found(places.directory(directory))? else { return Ok(StepAnswer::Absent) };
@@ -222,7 +248,7 @@ impl ResyncTarget {
                 && !dir.status(&entry.name).is_ok_and(|own| own.kind == InodeKind::Directory)
         };
         let trees = due.iter().filter(is_new).map(|((directory, _), _)| directory.clone());
-        self.widen(dirty, trees.map(|directory| MarkedItem::Tree { directory }))?;
+        self.widen(dirty, trees.map(|directory| DirtyItem::Tree { directory }))?;
         let (mut wants, mut large) = (Vec::new(), Vec::new());
         let region_bytes = places.geometry().region_bytes;
         for ((place, entry), index) in due {
@@ -231,7 +257,7 @@ impl ResyncTarget {
             if wants[before..].contains(&(index, MissingPart::Content))
                 && matches!(entry.kind, EntryKind::File { size, .. } if size > region_bytes)
             {
-                large.push(MarkedItem::File { file: place });
+                large.push(DirtyItem::File { file: place });
             }
         }
         self.widen(dirty, large)?;
@@ -254,25 +280,25 @@ impl ResyncTarget {
                 wants.extend((own.xattrs != entry.xattrs).then_some((0, MissingPart::Xattrs)));
                 return Ok(StepAnswer::Wanted(wants));
             }
-            Some((own, status)) if self.can_stay((own, status), entry) => {}
+            Some((own, status)) if self.can_stay(own, status, entry) => {}
             _ if entry.kind == EntryKind::Directory => {
                 let place = at.clone();
                 self.widen(
                     dirty,
                     [
-                        MarkedItem::Attributes { at: place },
-                        MarkedItem::Tree { directory: at.clone() },
+                        DirtyItem::Attributes { at: place },
+                        DirtyItem::Tree { directory: at.clone() },
                     ],
                 )?;
             }
-            _ => self.widen(dirty, [MarkedItem::File { file: at.clone() }])?,
+            _ => self.widen(dirty, [DirtyItem::File { file: at.clone() }])?,
         }
         self.fit(places, at, entry, false, &mut |want| wants.push((0, want)))?;
         Ok(StepAnswer::Wanted(wants))
     }
 
     /// Whether an entry here can become the source's without being made anew.
-    fn can_stay(&self, (own, status): (&ListedEntry, &InodeStatus), entry: &ListedEntry) -> bool {
+    fn can_stay(&self, own: &ListedEntry, status: &InodeStatus, entry: &ListedEntry) -> bool {
         match (&own.kind, &entry.kind) {
             (EntryKind::File { .. }, EntryKind::File { .. }) => {
                 !status.is_linked() || is_shared(&entry.kind)
@@ -301,7 +327,7 @@ impl ResyncTarget {
         let Some((own, status)) = found(entry_at((&*dir, name), None))? else {
             return self.make(places, place, entry, want);
         };
-        if !self.can_stay((&own, &status), entry) {
+        if !self.can_stay(&own, &status, entry) {
             self.make_room(places, place)?;
             return self.make(places, place, entry, want);
         }
@@ -414,8 +440,8 @@ impl ResyncTarget {
         if self.remove(places, place)? || places.excludes(place) {
             return Ok(());
         }
-        let leftover = MarkedItem::Tree { directory: place.clone() };
-        dirty.persist_own([leftover], OwnMark::Leftover).map_err(io::Error::other)
+        let leftover = DirtyItem::Tree { directory: place.clone() };
+        dirty.persist_own([leftover], OwnDirtyRegion::Leftover).map_err(io::Error::other)
     }
 
     /// Returns whether the entry is gone.

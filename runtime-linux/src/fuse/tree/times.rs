@@ -152,7 +152,8 @@ impl InodeTree {
     pub(in crate::fuse) fn times_are_set(
         &mut self,
         number: u64,
-        (modified, changed): (Option<FileTime>, Option<FileTime>),
+        modified: Option<FileTime>,
+        changed: Option<FileTime>,
         about: &Statx,
     ) {
         let Some(node) = self.timed(number) else { return };

@@ -124,9 +124,9 @@ impl HeldAddress {
     /// bridge may change it at any time. An interface that is not in operation sends none.
     pub(super) fn announce(&self) -> io::Result<()> {
         let index = self.place.interface.index;
-        let card = interface::interface(&mut Netlink::open(NetlinkFamily::Route)?, index)?;
-        let card = card.filter(|card| card.resolves && card.up);
-        let Some(mac) = card.and_then(|card| card.mac) else { return Ok(()) };
+        let nic = interface::interface(&mut Netlink::open(NetlinkFamily::Route)?, index)?;
+        let nic = nic.filter(|nic| nic.resolves && nic.up);
+        let Some(mac) = nic.and_then(|nic| nic.mac) else { return Ok(()) };
         match self.vip.addr {
             IpAddr::V4(addr) => {
                 let socket = PacketSocket::open(index, ETHERTYPE_ARP)?;

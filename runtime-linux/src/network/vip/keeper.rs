@@ -41,7 +41,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// Time between two looks without news: an address that moves to another card causes none.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 /// `RTMGRP_LINK`: news of interfaces.
-const LINK_NEWS: u32 = 1;
+const LINK_EVENT: u32 = 1;
 
 /// What the keeper thread owns.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(super) struct AddressKeeper {
     waker: Arc<Waker>,
     home: NodeAddresses,
     netlink: Netlink,
-    news: OwnedFd,
+    event: OwnedFd,
     renew_at: Instant,
     look_at: Instant,
     /// Interfaces in operation, with their Ethernet addresses.
@@ -64,13 +64,13 @@ impl AddressKeeper {
         home: NodeAddresses,
     ) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let news = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
-        bind(&news, &SocketAddrNetlink::new(0, LINK_NEWS))?;
+        let event = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
+        bind(&event, &SocketAddrNetlink::new(0, LINK_EVENT))?;
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
         let running = running(&interface::interfaces(&mut netlink)?);
         let now = Instant::now();
         let (renew_at, look_at) = (now + RENEW, now + LOOK_PERIOD);
-        Ok(Self { table, waker, home, netlink, news, renew_at, look_at, running })
+        Ok(Self { table, waker, home, netlink, event, renew_at, look_at, running })
     }
 
     pub(super) fn run(mut self) {
@@ -87,7 +87,7 @@ impl AddressKeeper {
             self.renew(now);
             self.announce_due(now);
             self.sleep(now);
-            if self.news_came() {
+            if self.event_came() {
                 self.look_at = self.look_at.min(looked + LOOK_PAUSE);
             }
         }
@@ -167,7 +167,7 @@ impl AddressKeeper {
         let limit = next.map(|at| at.saturating_duration_since(now));
         let limit = limit.map(|l| Timespec::try_from(l).expect("at most an arp_interval"));
         let mut fds =
-            [PollFd::new(&*self.waker, PollFlags::IN), PollFd::new(&self.news, PollFlags::IN)];
+            [PollFd::new(&*self.waker, PollFlags::IN), PollFd::new(&self.event, PollFlags::IN)];
         if let Err(error) = poll(&mut fds, limit.as_ref())
             && error != rustix::io::Errno::INTR
         {
@@ -179,11 +179,11 @@ impl AddressKeeper {
 
     /// Takes the news of interfaces off the socket; returns whether there was any. What changed is
     /// read from the kernel.
-    fn news_came(&self) -> bool {
+    fn event_came(&self) -> bool {
         let mut buffer = [0; 8192];
         let mut came = false;
         loop {
-            match recv(&self.news, &mut buffer[..], RecvFlags::empty()) {
+            match recv(&self.event, &mut buffer[..], RecvFlags::empty()) {
                 // An overflow only means that there was much.
                 Ok(_) | Err(rustix::io::Errno::NOBUFS) => came = true,
                 Err(_) => return came,
@@ -193,7 +193,7 @@ impl AddressKeeper {
 }
 
 fn running(interfaces: &[interface::Interface]) -> BTreeMap<u32, Option<EthernetAddress>> {
-    interfaces.iter().filter(|card| card.running).map(|card| (card.index, card.mac)).collect()
+    interfaces.iter().filter(|nic| nic.running).map(|nic| (nic.index, nic.mac)).collect()
 }
 
 /// Sets a held address at another place; returns whether it could. At the old place its lifetime

@@ -90,14 +90,14 @@ impl MachineNetwork {
     pub(crate) fn network_of(
         &self,
         addr: IpAddr,
-        card: Option<u32>,
+        nic: Option<u32>,
         home: &[IpAddr],
     ) -> Option<&InterfaceAddress> {
         let has_home =
             |index| self.addresses.iter().any(|a| a.index == index && home.contains(&a.addr));
         let works = |index| self.interfaces.iter().any(|i| i.index == index && i.running);
         let near = self.addresses.iter().filter(|a| a.addr != addr && a.network_contains(addr));
-        near.filter(|a| card.is_none_or(|card| a.index == card))
+        near.filter(|a| nic.is_none_or(|nic| a.index == nic))
             .max_by_key(|a| (a.prefix, works(a.index), has_home(a.index), Reverse(a.index)))
     }
 
@@ -137,11 +137,11 @@ impl MachineNetwork {
         home: &NodeAddresses,
         now: &AddressPlace,
     ) -> Option<AddressPlace> {
-        let card = now.interface.index;
-        let is_there = self.interfaces.iter().any(|known| known.index == card);
+        let nic = now.interface.index;
+        let is_there = self.interfaces.iter().any(|known| known.index == nic);
         let moved = now.beside.is_some_and(|beside| {
-            let mut cards = self.addresses.iter().filter(|a| a.addr == beside.addr).peekable();
-            vip.interface.is_none() && cards.peek().is_some() && cards.all(|a| a.index != card)
+            let mut nics = self.addresses.iter().filter(|a| a.addr == beside.addr).peekable();
+            vip.interface.is_none() && nics.peek().is_some() && nics.all(|a| a.index != nic)
         });
         if is_there && !moved {
             return None;
@@ -149,7 +149,7 @@ impl MachineNetwork {
         let network = |place: &AddressPlace| place.beside.map(|beside| beside.prefix);
         let other = self.place(vip, home).ok()?;
         let same = vip.interface.is_some() || network(&other) == network(now);
-        Some(other).filter(|other| same && other.interface.index != card)
+        Some(other).filter(|other| same && other.interface.index != nic)
     }
 }
 

@@ -17,7 +17,7 @@ use std::{
 
 use havre_core::{
     config::module::InterfaceKind,
-    filter::{FilterInterface, FilterNews, FilterTable},
+    filter::{FilterEvent, FilterInterface, FilterTable},
     ids::{ModuleId, NodeId},
     time::Instant,
 };
@@ -26,7 +26,7 @@ use havre_runtime::system::filter::{FilterStatus, GroupPackets};
 use tracing::{info, warn};
 
 use super::{
-    AttachMode, InterfaceFilter, bpffs, capability,
+    AttachMode, FilterError, InterfaceFilter, bpffs, capability,
     keeper::FilterKeeper,
     plan::{ModuleShare, plan},
     presence::InterfacePreparation,
@@ -44,20 +44,20 @@ use crate::{
 
 /// Takes news of filters.
 #[derive(Clone)]
-pub struct FilterNewsSink(Arc<dyn Fn(ModuleId, FilterNews) + Send + Sync>);
+pub struct FilterEventSink(Arc<dyn Fn(ModuleId, FilterEvent) + Send + Sync>);
 
-impl FilterNewsSink {
+impl FilterEventSink {
     /// Passes news to `take`, which must return at once.
-    pub fn new(take: impl Fn(ModuleId, FilterNews) + Send + Sync + 'static) -> Self {
+    pub fn new(take: impl Fn(ModuleId, FilterEvent) + Send + Sync + 'static) -> Self {
         Self(Arc::new(take))
     }
 
-    pub(super) fn tell(&self, module: ModuleId, news: FilterNews) {
-        (self.0)(module, news);
+    pub(super) fn tell(&self, module: ModuleId, event: FilterEvent) {
+        (self.0)(module, event);
     }
 }
 
-impl fmt::Debug for FilterNewsSink {
+impl fmt::Debug for FilterEventSink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Tell")
     }
@@ -77,7 +77,7 @@ pub(super) struct SharedFilters {
     voids: Mutex<BTreeMap<ModuleId, u64>>,
     home: Mutex<NodeAddresses>,
     pub(super) waker: Waker,
-    pub(super) tell: FilterNewsSink,
+    pub(super) tell: FilterEventSink,
 }
 
 /// Number of withdrawals when an order was given; a later one makes the order void.
@@ -136,7 +136,7 @@ impl PacketFilters {
     ///
     /// # Errors
     /// The kernel refuses a thread or a descriptor.
-    pub fn start(state_dir: &Path, tell: FilterNewsSink) -> io::Result<Self> {
+    pub fn start(state_dir: &Path, tell: FilterEventSink) -> io::Result<Self> {
         let shared = Arc::new(SharedFilters {
             state_dir: state_dir.to_owned(),
             state: Mutex::default(),
@@ -178,15 +178,15 @@ impl PacketFilters {
         module: ModuleId,
         table: FilterTable,
         ticket: FilterTicket,
-    ) -> Result<(), String> {
+    ) -> Result<(), FilterError> {
         let places = self.places(&table)?;
         let mut state = self.shared.state();
         if self.shared.ticket(module) != ticket {
-            return Err("the packet filter was taken away before it was set".to_owned());
+            return Err(FilterError::Cancelled);
         }
         let number = match state.modules.get(&module) {
             Some(placed) => placed.number,
-            None => state.free_number().ok_or("too many modules with packet filters")?,
+            None => state.free_number().ok_or(FilterError::TooManyModules)?,
         };
         let indices = places.iter().map(|interface| interface.index).collect();
         let before = state.modules.insert(module, PlacedTable { table, number, places: indices });
@@ -198,7 +198,7 @@ impl PacketFilters {
                 None => state.modules.remove(&module),
             };
             if let Err(second) = state.apply_all() {
-                warn!(%module, error = second, "the packet filter before cannot be restored");
+                warn!(%module, error = %second, "the packet filter before cannot be restored");
             }
             return Err(error);
         }
@@ -216,16 +216,15 @@ impl PacketFilters {
         module: ModuleId,
         until: Instant,
         ticket: FilterTicket,
-    ) -> Result<(), String> {
+    ) -> Result<(), FilterError> {
         let mut state = self.shared.state();
         let state = &mut *state;
         let placed = state.modules.get_mut(&module).filter(|_| self.ticket(module) == ticket);
-        let placed = placed.ok_or("no packet filter is set whose time could be extended")?;
+        let placed = placed.ok_or(FilterError::NotSet)?;
         placed.table.until = Some(until);
         for index in &placed.places {
-            let Some(card) = state.interfaces.get_mut(index) else { continue };
-            let extended = card.filter.set_deadline(placed.number, Some(until.as_nanos()));
-            extended.map_err(|error| error.to_string())?;
+            let Some(nic) = state.interfaces.get_mut(index) else { continue };
+            nic.filter.set_deadline(placed.number, Some(until.as_nanos()))?;
         }
         Ok(())
     }
@@ -234,7 +233,7 @@ impl PacketFilters {
     ///
     /// # Errors
     /// The kernel refuses; everything that could be taken away was.
-    pub fn clear(&self, module: ModuleId) -> Result<(), String> {
+    pub fn clear(&self, module: ModuleId) -> Result<(), FilterError> {
         let mut state = self.shared.state();
         state.modules.remove(&module);
         let mut done = state.apply_all();
@@ -242,7 +241,10 @@ impl PacketFilters {
             let place = bpffs::place(&self.shared.state_dir);
             let removed = remove_leftovers(&place)
                 .and_then(|()| bpffs::unmount(&self.shared.state_dir))
-                .map_err(|error| format!("{}: {error}", place.display()));
+                .map_err(|error| FilterError::System {
+                    context: place.display().to_string(),
+                    error,
+                });
             done = done.and(removed);
         }
         done
@@ -261,24 +263,24 @@ impl PacketFilters {
     ///
     /// # Errors
     /// The kernel does not give the numbers.
-    pub fn status(&self, module: ModuleId) -> Result<Vec<FilterStatus>, String> {
+    pub fn status(&self, module: ModuleId) -> Result<Vec<FilterStatus>, FilterError> {
         let state = self.shared.state();
         let Some(placed) = state.modules.get(&module) else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         for index in &placed.places {
-            let Some(card) = state.interfaces.get(index) else { continue };
-            let first = card.groups.get(&module).copied().unwrap_or(0);
+            let Some(nic) = state.interfaces.get(index) else { continue };
+            let first = nic.groups.get(&module).copied().unwrap_or(0);
             let named = placed.table.groups.iter().map(|group| Some(group.name.clone()));
             let groups = (first..).zip(named).chain([(NO_GROUP, None)]);
             let counted = |(number, group): (u8, Option<String>)| {
-                let packets = card.filter.counters(number).map_err(|error| error.to_string())?;
+                let packets = nic.filter.counters(number)?;
                 let packets = packets.into_iter().map(|(c, count)| (c.name().to_owned(), count));
                 Ok(GroupPackets { group, packets: packets.collect() })
             };
             found.push(FilterStatus {
-                interface: card.interface.name.clone(),
-                mode: card.filter.mode().map(|mode| mode.name().to_owned()),
-                groups: groups.map(counted).collect::<Result<_, String>>()?,
+                interface: nic.interface.name.clone(),
+                mode: nic.filter.mode().map(|mode| mode.name().to_owned()),
+                groups: groups.map(counted).collect::<Result<_, FilterError>>()?,
             });
         }
         Ok(found)
@@ -287,23 +289,26 @@ impl PacketFilters {
     /// How the filter of each interface is attached.
     pub fn modes(&self) -> Vec<(String, Option<AttachMode>)> {
         let state = self.shared.state();
-        let cards = state.interfaces.values();
-        cards.map(|card| (card.interface.name.clone(), card.filter.mode())).collect()
+        let nics = state.interfaces.values();
+        nics.map(|nic| (nic.interface.name.clone(), nic.filter.mode())).collect()
     }
 
     /// Finds the network card of each interface in a table.
-    fn places(&self, table: &FilterTable) -> Result<Vec<Interface>, String> {
-        let system = |error: io::Error| format!("the interfaces cannot be read: {error}");
+    fn places(&self, table: &FilterTable) -> Result<Vec<Interface>, FilterError> {
+        let system = |error| FilterError::System {
+            context: "the interfaces cannot be read".to_owned(),
+            error,
+        };
         let mut netlink = Netlink::open(NetlinkFamily::Route).map_err(system)?;
         let (home, mut found) = (self.shared.home(), Vec::new());
         for interface in &table.interfaces {
             let Some(first) = interface.addresses.first() else {
-                return Err("an interface without virtual address needs no packet filter".into());
+                return Err(FilterError::NoAddress);
             };
             let mut wanted = first.clone();
             wanted.interface = interface.name.clone().or(wanted.interface);
             let place = vip::interface_of(&mut netlink, &wanted, &home);
-            found.push(place.map_err(|error| error.to_string())?);
+            found.push(place?);
         }
         Ok(found)
     }
@@ -323,35 +328,34 @@ impl FiltersState {
         (0..MODULES_MAX).filter_map(|n| u8::try_from(n).ok()).find(|n| !taken.contains(n))
     }
 
-    fn open(&mut self, state_dir: &Path, interface: &Interface) -> Result<(), String> {
-        if let Some(card) = self.interfaces.get_mut(&interface.index) {
-            card.interface = interface.clone();
+    fn open(&mut self, state_dir: &Path, interface: &Interface) -> Result<(), FilterError> {
+        if let Some(nic) = self.interfaces.get_mut(&interface.index) {
+            nic.interface = interface.clone();
             return Ok(());
         }
         let missing = capability::missing();
         if !missing.is_empty() {
             let interface = interface.name.clone();
-            return Err(super::FilterError::Capability { interface, missing }.to_string());
+            return Err(FilterError::Capability { interface, missing });
         }
         let dir = bpffs::mount(state_dir).map_err(|error| {
             let dir = bpffs::place(state_dir);
-            super::FilterError::NoFileSystem { dir, error }.to_string()
+            FilterError::NoFileSystem { dir, error }
         })?;
-        let filter = InterfaceFilter::open(&interface.name, interface.index, &dir);
-        let filter = filter.map_err(|error| error.to_string())?;
-        let card = FilteredInterface {
+        let filter = InterfaceFilter::open(&interface.name, interface.index, &dir)?;
+        let nic = FilteredInterface {
             interface: interface.clone(),
             filter,
             presence: InterfacePreparation::default(),
             groups: BTreeMap::new(),
         };
-        self.interfaces.insert(interface.index, card);
+        self.interfaces.insert(interface.index, nic);
         Ok(())
     }
 
     /// Brings every filter up to date with what the modules want; one that no module wants is
     /// removed.
-    pub(super) fn apply_all(&mut self) -> Result<(), String> {
+    pub(super) fn apply_all(&mut self) -> Result<(), FilterError> {
         let mut done = Ok(());
         for index in self.interfaces.keys().copied().collect::<Vec<_>>() {
             let wanted = self.modules.values().any(|placed| placed.places.contains(&index));
@@ -362,13 +366,11 @@ impl FiltersState {
     }
 
     /// Brings the filter of one interface up to date with what its modules want.
-    pub(super) fn apply(&mut self, index: u32) -> Result<(), String> {
-        let card = self.interfaces.get_mut(&index).expect("asked for a known interface");
-        let name = &card.interface.name;
-        let own = card.interface.mac;
-        let own = own.ok_or_else(|| {
-            format!("{name} is no Ethernet card: give the virtual address one in <interface>")
-        })?;
+    pub(super) fn apply(&mut self, index: u32) -> Result<(), FilterError> {
+        let nic = self.interfaces.get_mut(&index).expect("asked for a known interface");
+        let name = &nic.interface.name;
+        let own = nic.interface.mac;
+        let own = own.ok_or_else(|| FilterError::NotEthernet { interface: name.clone() })?;
         let (mut shares, mut owners) = (Vec::new(), Vec::new());
         let (mut macs, mut addresses) = (BTreeSet::new(), Vec::new());
         for (module, placed) in &self.modules {
@@ -388,23 +390,22 @@ impl FiltersState {
         let known = self.macs.range((index, NodeId(0))..=(index, NodeId(u16::MAX)));
         let known = known.map(|((_, node), mac)| (*node, *mac)).collect();
         let plan = plan(&shares, own, &known)
-            .map_err(|overflow| format!("the packet filter on {name}: {}", overflow.text()))?;
-        if card.interface.is_veth && !macs.is_empty() {
+            .map_err(|overflow| FilterError::TooLarge { interface: name.clone(), overflow })?;
+        if nic.interface.is_veth && !macs.is_empty() {
             // A virtual cable in native mode passes a frame on as one for another host, although
             // the filter has put this host's Ethernet address into it (Linux 6.1
             // `drivers/net/veth.c`: `eth_type_trans` twice).
-            card.filter.prefer_generic();
+            nic.filter.prefer_generic();
         }
         for share in &shares {
             let until = share.table.until.map(Instant::as_nanos);
-            let set = card.filter.set_deadline(share.number, until);
-            set.map_err(|error| error.to_string())?;
+            nic.filter.set_deadline(share.number, until)?;
         }
-        let before = card.filter.mode();
-        card.filter.set(&plan.table).map_err(|error| error.to_string())?;
-        if card.interface.is_veth
+        let before = nic.filter.mode();
+        nic.filter.set(&plan.table)?;
+        if nic.interface.is_veth
             && before.is_none()
-            && card.filter.mode() == Some(AttachMode::Native)
+            && nic.filter.mode() == Some(AttachMode::Native)
         {
             // Linux 6.1 `drivers/net/veth.c`: `veth_xdp_xmit` needs the peer's NAPI.
             warn!(
@@ -413,23 +414,29 @@ impl FiltersState {
                  nodes) is lost unless the other end has an XDP program or GRO"
             );
         }
-        card.groups = owners.into_iter().zip(plan.groups).collect();
-        let present = card.presence.set(&card.interface, &macs, &addresses);
-        present.map_err(|error| format!("{name} cannot receive for the virtual address: {error}"))
+        nic.groups = owners.into_iter().zip(plan.groups).collect();
+        let present = nic.presence.set(&nic.interface, &macs, &addresses);
+        present.map_err(|error| FilterError::System {
+            context: format!("{name} cannot receive for the virtual address"),
+            error,
+        })
     }
 
-    fn give_up(&mut self, index: u32) -> Result<(), String> {
-        let Some(card) = self.interfaces.remove(&index) else { return Ok(()) };
+    fn give_up(&mut self, index: u32) -> Result<(), FilterError> {
+        let Some(nic) = self.interfaces.remove(&index) else { return Ok(()) };
         self.macs.retain(|(place, _), _| *place != index);
-        let name = card.interface.name.clone();
-        let ended = card.presence.end(&card.interface);
+        let name = nic.interface.name.clone();
+        let ended = nic.presence.end(&nic.interface);
         if let Err(error) = ended
             && error.raw_os_error() != Some(libc::ENODEV)
         {
             warn!(interface = name, %error, "a virtual Ethernet address stays on the interface");
         }
-        let detached = card.filter.detach();
-        detached.map_err(|error| format!("the packet filter stays on {name}: {error}"))?;
+        let detached = nic.filter.detach();
+        detached.map_err(|error| FilterError::System {
+            context: format!("the packet filter stays on {name}"),
+            error,
+        })?;
         info!(interface = name, "packet filter taken away");
         Ok(())
     }
@@ -450,7 +457,7 @@ impl fmt::Debug for PacketFilters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.shared.state();
         let interfaces: Vec<&str> =
-            state.interfaces.values().map(|card| card.interface.name.as_str()).collect();
+            state.interfaces.values().map(|nic| nic.interface.name.as_str()).collect();
         f.debug_struct("Filters").field("interfaces", &interfaces).finish_non_exhaustive()
     }
 }

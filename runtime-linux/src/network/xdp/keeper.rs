@@ -11,7 +11,7 @@ use std::{
 
 use havre_core::{
     filter::{
-        FilterNews, FilterTable,
+        FilterEvent, FilterTable,
         hash::{PacketSource, bucket},
     },
     ids::{ModuleId, NodeId},
@@ -109,7 +109,7 @@ impl FilterKeeper {
                 let interface = &question.interface.name;
                 info!(node = question.name, interface, mac = mac_text(mac), "node found");
                 if let Err(error) = state.apply(place.0) {
-                    warn!(interface, error, "the packet filter cannot be told");
+                    warn!(interface, %error, "the packet filter cannot be told");
                 }
             }
         }
@@ -121,7 +121,7 @@ impl FilterKeeper {
         let mut questions = Vec::new();
         for placed in state.modules.values() {
             for index in &placed.places {
-                let Some(card) = state.interfaces.get(index) else { continue };
+                let Some(nic) = state.interfaces.get(index) else { continue };
                 for (slot, member) in placed.table.members.iter().enumerate() {
                     if slot == usize::from(placed.table.local.0) || !member.live {
                         continue;
@@ -132,7 +132,7 @@ impl FilterKeeper {
                     let others: Vec<IpAddr> = written.filter(|a| !addrs.contains(a)).collect();
                     addrs.extend(others);
                     questions.push(NeighbourQuery {
-                        interface: card.interface.clone(),
+                        interface: nic.interface.clone(),
                         node: member.node,
                         name: member.name.clone(),
                         addrs,
@@ -157,17 +157,17 @@ impl FilterKeeper {
             state.modules.iter().map(|(id, placed)| (*id, placed.table.clone())).collect()
         };
         for (module, table) in tables {
-            let news = match self.broken(module, &present) {
-                Some(error) => FilterNews::Failed { error },
+            let event = match self.broken(module, &present) {
+                Some(error) => FilterEvent::Failed { error },
                 None => match count(&table) {
-                    Ok(news) => news,
+                    Ok(event) => event,
                     Err(error) => {
                         warn!(%error, "connections cannot be counted");
                         continue;
                     }
                 },
             };
-            self.shared.tell.tell(module, news);
+            self.shared.tell.tell(module, event);
         }
     }
 
@@ -176,15 +176,15 @@ impl FilterKeeper {
     fn take_over(&self, present: &[Interface]) {
         let mut state = self.shared.state();
         for found in present {
-            let Some(card) = state.interfaces.get_mut(&found.index) else { continue };
-            let Some(mac) = found.mac.filter(|mac| card.interface.mac != Some(*mac)) else {
+            let Some(nic) = state.interfaces.get_mut(&found.index) else { continue };
+            let Some(mac) = found.mac.filter(|mac| nic.interface.mac != Some(*mac)) else {
                 continue;
             };
-            card.interface.mac = Some(mac);
+            nic.interface.mac = Some(mac);
             let interface = &found.name;
             info!(interface, mac = mac_text(mac), "the interface has another Ethernet address");
             if let Err(error) = state.apply(found.index) {
-                warn!(interface, error, "the packet filter cannot be told");
+                warn!(interface, %error, "the packet filter cannot be told");
             }
         }
     }
@@ -194,8 +194,8 @@ impl FilterKeeper {
         let state = self.shared.state();
         let placed = state.modules.get(&module)?;
         for index in &placed.places {
-            let card = state.interfaces.get(index)?;
-            let name = &card.interface.name;
+            let nic = state.interfaces.get(index)?;
+            let name = &nic.interface.name;
             let Some(found) = present.iter().find(|i| i.index == *index) else {
                 return Some(format!("the interface {name} is gone"));
             };
@@ -220,7 +220,7 @@ fn ask(question: &NeighbourQuery) -> Option<EthernetAddress> {
 }
 
 /// Counts the connections that stand here, and finds the buckets of other nodes that they are in.
-fn count(table: &FilterTable) -> io::Result<FilterNews> {
+fn count(table: &FilterTable) -> io::Result<FilterEvent> {
     let mut foreign = vec![BucketSet::EMPTY; table.groups.len()];
     let mut established = 0;
     let addresses = table.interfaces.iter().flat_map(|interface| &interface.addresses);
@@ -235,7 +235,7 @@ fn count(table: &FilterTable) -> io::Result<FilterNews> {
             }
         }
     }
-    Ok(FilterNews::Connections { table: table.number, established, foreign })
+    Ok(FilterEvent::Connections { table: table.number, established, foreign })
 }
 
 /// Group and bucket of a connection to a virtual address.

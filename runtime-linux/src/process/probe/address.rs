@@ -27,7 +27,7 @@ use crate::{
 const GROUPS: u32 = 0x1 | 0x10 | 0x100;
 
 /// The card that has an address.
-fn card_of(addr: IpAddr) -> io::Result<Option<Interface>> {
+fn nic_of(addr: IpAddr) -> io::Result<Option<Interface>> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let all = addresses(&mut netlink)?;
     let Some(index) = all.iter().find(|a| a.addr == addr).map(|a| a.index) else {
@@ -41,7 +41,7 @@ fn unable(error: &io::Error) -> Finding {
 }
 
 /// The card that has an address, or else the one on which it would be set.
-fn card_near(addr: IpAddr) -> io::Result<Option<Interface>> {
+fn nic_near(addr: IpAddr) -> io::Result<Option<Interface>> {
     let machine = MachineNetwork::read(&mut Netlink::open(NetlinkFamily::Route)?)?;
     let exact = machine.addresses.iter().find(|a| a.addr == addr);
     let near = exact.or_else(|| machine.network_of(addr, None, &[]));
@@ -54,10 +54,10 @@ fn card_near(addr: IpAddr) -> io::Result<Option<Interface>> {
 /// An address of no network of this machine says nothing about any card: a module must not wait
 /// for ever because of it.
 pub(super) fn link_of(addr: IpAddr) -> Finding {
-    match card_near(addr) {
-        Ok(Some(card)) if card.running => Finding::Up,
-        Ok(Some(card)) if card.up => Finding::Down(format!("{} has no link", card.name)),
-        Ok(Some(card)) => Finding::Down(format!("{} is switched off", card.name)),
+    match nic_near(addr) {
+        Ok(Some(nic)) if nic.running => Finding::Up,
+        Ok(Some(nic)) if nic.up => Finding::Down(format!("{} has no link", nic.name)),
+        Ok(Some(nic)) => Finding::Down(format!("{} is switched off", nic.name)),
         Ok(None) => Finding::Unable(format!("no network card has {addr} or its network")),
         Err(error) => unable(&error),
     }
@@ -65,7 +65,7 @@ pub(super) fn link_of(addr: IpAddr) -> Finding {
 
 /// Whether an address is set here.
 pub(super) fn is_set(addr: IpAddr) -> Finding {
-    match card_of(addr) {
+    match nic_of(addr) {
         Ok(Some(_)) => Finding::Up,
         Ok(None) => Finding::Down(format!("{addr} is not set here")),
         Err(error) => unable(&error),
@@ -74,15 +74,15 @@ pub(super) fn is_set(addr: IpAddr) -> Finding {
 
 /// Whether an address is set here, and no other host answers for it.
 pub(super) fn held(addr: IpAddr) -> Finding {
-    let card = match card_of(addr) {
-        Ok(Some(card)) => card,
+    let nic = match nic_of(addr) {
+        Ok(Some(nic)) => nic,
         Ok(None) => return Finding::Down(format!("{addr} is not set here")),
         Err(error) => return unable(&error),
     };
-    match detect::claimant(&card, addr, detect::DuplicateDetection::Thorough) {
+    match detect::claimant(&nic, addr, detect::DuplicateDetection::Thorough) {
         Ok(None) => Finding::Up,
         Ok(Some(mac)) => Finding::Down(format!("{} answers for {addr}, too", mac_text(mac))),
-        Err(error) => Finding::Unable(format!("{}: {error}", card.name)),
+        Err(error) => Finding::Unable(format!("{}: {error}", nic.name)),
     }
 }
 
@@ -101,14 +101,14 @@ pub(super) async fn watch(
             told = Some(finding.clone());
             report(finding);
         }
-        let Ok(mut guard) = changes.readable().await else { return };
+        let Ok(mut watchdog) = changes.readable().await else { return };
         let mut buffer = [0u8; 8 * 1024];
         // Overflow only means that there were many changes.
         while matches!(
             recv(changes.get_ref(), &mut buffer[..], RecvFlags::DONTWAIT),
             Ok(_) | Err(rustix::io::Errno::NOBUFS)
         ) {}
-        guard.clear_ready();
+        watchdog.clear_ready();
     }
 }
 

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use havre_core::config::pattern;
 use havre_runtime::system::probe::{
-    KillLevel,
+    KillLevel, ProbeError,
     processes::{ProcessOrigin, ProcessSearch},
 };
 use regex::bytes::Regex;
@@ -35,9 +35,10 @@ impl ProcessPattern {
         name: &str,
         name_regex: Option<&str>,
         arg_regex: Option<&str>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ProbeError> {
         let compile = |text: &str| {
-            pattern::compile(text).map_err(|error| format!("expression \"{text}\": {error}"))
+            pattern::compile(text)
+                .map_err(|error| ProbeError::Pattern { expression: text.to_owned(), error })
         };
         let name = name.as_bytes();
         Ok(Self {
@@ -88,7 +89,7 @@ pub fn signal(
     name: &str,
     arg_regex: Option<&str>,
     level: KillLevel,
-) -> Result<Vec<(u32, String)>, String> {
+) -> Result<Vec<(u32, String)>, ProbeError> {
     let pattern = ProcessPattern::new(name, None, arg_regex)?;
     let signal = match level {
         KillLevel::Test => None,
@@ -96,7 +97,7 @@ pub fn signal(
         KillLevel::Kill => Some(Signal::KILL),
     };
     let mut done = Vec::new();
-    for number in pattern.scan().map_err(|error| format!("/proc: {error}"))? {
+    for number in pattern.scan().map_err(|error| ProbeError::system("/proc", error))? {
         let Some(pid) = i32::try_from(number).ok().and_then(Pid::from_raw) else { continue };
         // Checked again now that a descriptor is open: the number may have got a new owner
         // meanwhile.
@@ -108,7 +109,7 @@ pub fn signal(
         match signal.map_or(Ok(()), |signal| pidfd_send_signal(&descriptor, signal)) {
             // It has ended by itself.
             Err(rustix::io::Errno::SRCH) => {}
-            Err(error) => return Err(format!("process {number}: {error}")),
+            Err(error) => return Err(ProbeError::system(format!("process {number}"), error)),
             Ok(()) => done.push((number, String::from_utf8_lossy(&line).into_owned())),
         }
     }
@@ -143,9 +144,9 @@ pub struct LinuxProcesses {
 }
 
 impl ProcessSearch for LinuxProcesses {
-    fn find(&self) -> Result<Vec<u32>, String> {
+    fn find(&self) -> Result<Vec<u32>, ProbeError> {
         let own = |found| home::own(&self.origin, self.account.as_ref(), found);
-        self.pattern.scan().and_then(own).map_err(|error| format!("/proc: {error}"))
+        self.pattern.scan().and_then(own).map_err(|error| ProbeError::system("/proc", error))
     }
 
     fn end_of(pid: u32) -> Option<impl Future<Output = ()> + 'static> {

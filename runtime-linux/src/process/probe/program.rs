@@ -17,7 +17,10 @@ use std::{
 };
 
 use havre_core::probe::Finding;
-use havre_runtime::{node::server::on_a_thread, system::script::ScriptPlace};
+use havre_runtime::{
+    node::server::on_a_thread,
+    system::{probe::ProbeError, script::ScriptPlace},
+};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     io::AsyncReadExt,
@@ -54,7 +57,7 @@ impl CheckerPrograms {
         command.args(args).process_group(0).stdout(Stdio::piped()).stderr(Stdio::null());
         match self.start(asker, Ok(command), path).await {
             Ok(child) => self.attend(asker, child, limit, false).await,
-            Err(reason) => Finding::Unable(reason),
+            Err(reason) => Finding::Unable(reason.to_string()),
         }
     }
 
@@ -72,7 +75,7 @@ impl CheckerPrograms {
                 child.id().into_iter().for_each(|pid| scripts.started(pid));
                 self.attend(asker, child, limit, true).await
             }
-            Err(reason) => Finding::Unable(reason),
+            Err(reason) => Finding::Unable(reason.to_string()),
         }
     }
 
@@ -83,17 +86,19 @@ impl CheckerPrograms {
         asker: CheckerKey,
         command: io::Result<process::Command>,
         path: PathBuf,
-    ) -> Result<Child, String> {
+    ) -> Result<Child, ProbeError> {
         let ticket = Rc::new(());
         let wanted = Rc::downgrade(&ticket);
         self.starting.borrow_mut().insert(asker, ticket);
         let spawn = |command| Command::from(command).kill_on_drop(true).spawn();
-        let started = move || command.and_then(spawn).map_err(|error| remedy(&path, &error));
+        let started = move || {
+            command.and_then(spawn).map_err(|error| ProbeError::Program(remedy(&path, &error)))
+        };
         let child = on_a_thread(started).await?;
         if wanted.strong_count() == 0 {
             // An error means that the group has ended.
             let _ = group_of(&child).map(|group| kill_process_group(group, Signal::KILL));
-            return Err("its checker ended before it had started".to_owned());
+            return Err(ProbeError::Cancelled);
         }
         Ok(child)
     }

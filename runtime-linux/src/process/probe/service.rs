@@ -10,7 +10,10 @@ use havre_core::probe::Finding;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::process::{service::systemctl, waker::awaitable};
+use crate::process::{
+    service::{systemctl, systemctl::SystemctlError},
+    waker::awaitable,
+};
 
 /// How long systemd may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -26,11 +29,11 @@ pub(super) struct ServiceState {
     pid: Option<i32>,
 }
 
-pub(super) fn state(name: &str) -> Result<ServiceState, String> {
+pub(super) fn state(name: &str) -> Result<ServiceState, SystemctlError> {
     let what = "--property=LoadState,ActiveState,SubState,MainPID";
     let text = systemctl(&["show", what, "--", name], ANSWER_LIMIT)?;
     let said = read(&text);
-    said.ok_or_else(|| format!("systemctl show {name} says nothing of its state"))
+    said.ok_or_else(|| SystemctlError::NoState(name.to_owned()))
 }
 
 fn read(text: &str) -> Option<ServiceState> {
@@ -58,7 +61,7 @@ pub(super) async fn watch(name: String, report: impl Fn(Finding)) {
         let Ok(state) = spawn_blocking(move || state(&asked)).await else { return };
         let (found, pid) = match state {
             Ok(state) => (state.found, state.pid),
-            Err(error) => (Finding::Unable(error), None),
+            Err(error) => (Finding::Unable(error.to_string()), None),
         };
         let up = found == Finding::Up;
         if told.as_ref() != Some(&found) {

@@ -14,18 +14,35 @@ use crate::process::script::wait;
 /// Bytes that are read of an answer.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
+/// Why `systemctl` has given no usable answer. `command` is the command line, or its first word.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SystemctlError {
+    #[error("{command}: {error}")]
+    Start { command: String, error: io::Error },
+    #[error("{command}: no answer within {} s", .limit.as_secs())]
+    TimedOut { command: String, limit: Duration },
+    #[error("{command}: {complaint}")]
+    Failed { command: String, complaint: String },
+    #[error("systemctl show {0} says nothing of its state")]
+    NoState(String),
+}
+
 /// Runs `systemctl` with these words; returns what it prints. Blocks, for `limit` at most.
 ///
 /// # Errors
 /// It cannot be run, fails, or does not end in time; the text says which.
-pub(crate) fn systemctl(words: &[&str], limit: Duration) -> Result<String, String> {
+pub(crate) fn systemctl(words: &[&str], limit: Duration) -> Result<String, SystemctlError> {
     answer("systemctl", words, limit)
 }
 
 /// As [`systemctl`], of any program.
-pub(crate) fn answer(program: &str, words: &[&str], limit: Duration) -> Result<String, String> {
-    let order = || format!("{program} {}", words.join(" "));
-    let failed = |error: io::Error| format!("{program}: {error}");
+pub(crate) fn answer(
+    program: &str,
+    words: &[&str],
+    limit: Duration,
+) -> Result<String, SystemctlError> {
+    let command_line = || format!("{program} {}", words.join(" "));
+    let failed = |error| SystemctlError::Start { command: program.to_owned(), error };
     // In memory and not in pipes: a full pipe would hold the program up for ever.
     let memory = || Ok(File::from(memfd_create("answer", MemfdFlags::CLOEXEC)?));
     let (output, complaints) = (memory().map_err(failed)?, memory().map_err(failed)?);
@@ -34,18 +51,20 @@ pub(crate) fn answer(program: &str, words: &[&str], limit: Duration) -> Result<S
     command.stdout(output.try_clone().map_err(failed)?);
     command.stderr(complaints.try_clone().map_err(failed)?);
     let mut child = command.spawn().map_err(failed)?;
-    let ended = wait(&mut child, Some(limit)).map_err(|error| format!("{}: {error}", order()))?;
+    let ended = wait(&mut child, Some(limit))
+        .map_err(|error| SystemctlError::Start { command: command_line(), error })?;
     let Some(status) = ended else {
         // It may have ended meanwhile.
         let _ = child.kill();
         let _ = child.wait();
-        return Err(format!("{}: no answer within {} s", order(), limit.as_secs()));
+        return Err(SystemctlError::TimedOut { command: command_line(), limit });
     };
     if status.success() {
         return Ok(text_in(output));
     }
     let complaints = text_in(complaints);
-    Err(format!("{}: {}", order(), complaints.lines().next().unwrap_or("it fails")))
+    let complaint = complaints.lines().next().unwrap_or("it fails").to_owned();
+    Err(SystemctlError::Failed { command: command_line(), complaint })
 }
 
 fn text_in(mut memory: File) -> String {
@@ -69,6 +88,6 @@ mod tests {
     #[test]
     fn a_program_that_fails_is_quoted() {
         let text = answer("sh", &["-c", "echo no such unit >&2; false"], Duration::from_secs(20));
-        assert!(text.expect_err("it fails").ends_with(": no such unit"));
+        assert!(text.expect_err("it fails").to_string().ends_with(": no such unit"));
     }
 }

@@ -42,7 +42,7 @@ use crate::{
 
 /// Longest wait until copies are unmounted: a path elsewhere may lead through a file system that
 /// does not answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_LIMIT: Duration = Duration::from_secs(2);
 
 /// Ends [`spread`] for good, from another thread: after that nothing is mounted any more.
 #[derive(Debug)]
@@ -237,7 +237,7 @@ pub(super) fn unmount(directory: &Path) -> Result<(), Errno> {
         // The caller may have stopped waiting.
         let _ = done.send(());
     });
-    if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
+    if ended.recv_timeout(WAIT_LIMIT) == Err(RecvTimeoutError::Timeout) {
         tracing::warn!(directory = %directory.display(), "still mounted elsewhere");
     }
     Ok(())

@@ -31,8 +31,8 @@ use rustix::{
 
 use super::{
     fs::{DIRECTORY, open_root},
+    offline_changes::KnownCopyState,
     settings::VolumeSettings,
-    unseen::KnownCopyState,
 };
 use crate::{daemon::clock, process::waker::Waker};
 

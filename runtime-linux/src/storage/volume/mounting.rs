@@ -13,7 +13,10 @@ use rustix::io::Errno;
 use super::{elsewhere, settings::VolumeSettings};
 use crate::{
     fuse::{self, DescriptorKeeper as _, FuseSession, MountOptions, MountedFileSystem},
-    storage::holder::{HeldSession, HolderClient},
+    storage::{
+        descriptor_store::{DescriptorStoreClient, HeldSession},
+        volume::error::VolumeError,
+    },
 };
 
 /// Mounts over `directory`, or takes over the session that a holder kept.
@@ -21,7 +24,7 @@ pub(super) fn open(
     settings: &VolumeSettings,
     directory: &Path,
     options: MountOptions,
-) -> Result<FuseSession, String> {
+) -> Result<FuseSession, VolumeError> {
     let mut session = mount_or_resume(settings, directory, options)?;
     session.keep_change_times(&settings.state_dir.join(format!("{}.ctimes", settings.module)));
     Ok(session)
@@ -31,29 +34,28 @@ fn mount_or_resume(
     settings: &VolumeSettings,
     directory: &Path,
     options: MountOptions,
-) -> Result<FuseSession, String> {
-    let explain = |error: Errno| format!("{}: {error}", directory.display());
-    let options = MountOptions { owner: owner(settings.holder.as_deref()), ..options };
-    let holder = connect(settings);
+) -> Result<FuseSession, VolumeError> {
+    let explain = |error: Errno| VolumeError::at(directory, error);
+    let options = MountOptions { owner: owner(settings.descriptor_store.as_deref()), ..options };
+    let descriptor_store = connect(settings);
     if is_ours(settings, directory) {
-        if let Some(holder) = &holder
-            && let Ok(Some(held)) = holder.fetch(directory)
+        if let Some(descriptor_store) = &descriptor_store
+            && let Ok(Some(held)) = descriptor_store.fetch(directory)
         {
-            return resume(holder, directory, held, options).map_err(|error| match error {
-                Errno::INVAL => format!(
-                    "{}: this kernel cannot give the mount to a new daemon, Linux 6.9 can",
-                    directory.display()
-                ),
-                error => explain(error),
-            });
+            return resume(descriptor_store, directory, held, options).map_err(
+                |error| match error {
+                    Errno::INVAL => VolumeError::OldKernel(directory.to_owned()),
+                    error => explain(error),
+                },
+            );
         }
         // The guard has ended it: nothing answers there any more.
         close(settings, directory);
     }
     let mut session = FuseSession::mount(directory, options).map_err(explain)?;
-    if let Some(holder) = &holder {
+    if let Some(descriptor_store) = &descriptor_store {
         let parts = session.parts().map_err(explain)?;
-        match holder.hold(directory, &parts) {
+        match descriptor_store.hold(directory, &parts) {
             Ok(keeper) => session.set_keeper(Box::new(keeper)),
             Err(error) => {
                 tracing::warn!(%error, "the holder takes no mount: a crash will be seen");
@@ -64,7 +66,7 @@ fn mount_or_resume(
 }
 
 fn resume(
-    holder: &HolderClient,
+    descriptor_store: &DescriptorStoreClient,
     directory: &Path,
     held: HeldSession,
     options: MountOptions,
@@ -75,7 +77,7 @@ fn resume(
     }
     let mut session = FuseSession::resume(directory, held.parts, held.orphans, options)?;
     let parts = session.parts()?;
-    match holder.hold(directory, &parts) {
+    match descriptor_store.hold(directory, &parts) {
         Ok(mut keeper) => {
             kept.iter().for_each(|(number, file)| keeper.keep(*number, file.as_fd()));
             session.set_keeper(Box::new(keeper));
@@ -93,8 +95,8 @@ pub(super) fn close(settings: &VolumeSettings, directory: &Path) {
     {
         tracing::error!(directory = %directory.display(), %error, "cannot unmount");
     }
-    if let Some(holder) = connect(settings)
-        && let Err(error) = holder.release(directory)
+    if let Some(descriptor_store) = connect(settings)
+        && let Err(error) = descriptor_store.release(directory)
     {
         tracing::warn!(%error, "the holder does not let go of a mount");
     }
@@ -113,9 +115,9 @@ pub(super) fn beneath_held(settings: &VolumeSettings, directory: &Path) -> Optio
 
 /// Ends a mount for a daemon that does not answer: requests of applications fail from now on.
 /// Returns whether there was one; then [`let_go`] is to follow, which is not urgent.
-pub fn end_mount(holder: &Path, directory: &Path) -> bool {
+pub fn end_mount(descriptor_store: &Path, directory: &Path) -> bool {
     let Ok(Some(mounted)) = fuse::mounted_at(directory) else { return false };
-    if !belongs(&mounted, Some(holder)) {
+    if !belongs(&mounted, Some(descriptor_store)) {
         return false;
     }
     if let Err(error) = mounted.abort() {
@@ -125,9 +127,9 @@ pub fn end_mount(holder: &Path, directory: &Path) -> bool {
 }
 
 /// Has the holder let go of a mount that was ended. Takes seconds if it does not answer.
-pub fn let_go(holder: &Path, directory: &Path) {
-    if let Ok(holder) = HolderClient::connect(holder)
-        && let Err(error) = holder.release(directory)
+pub fn let_go(descriptor_store: &Path, directory: &Path) {
+    if let Ok(descriptor_store) = DescriptorStoreClient::connect(descriptor_store)
+        && let Err(error) = descriptor_store.release(directory)
     {
         tracing::warn!(%error, "the holder does not let go of a mount");
     }
@@ -136,7 +138,7 @@ pub fn let_go(holder: &Path, directory: &Path) {
 /// Whether a holder keeps a session of the mount over `directory`.
 pub(super) fn is_held(settings: &VolumeSettings, directory: &Path) -> bool {
     let held = connect(settings)
-        .and_then(|holder| holder.directories().ok())
+        .and_then(|descriptor_store| descriptor_store.directories().ok())
         .is_some_and(|directories| directories.iter().any(|held| held == directory));
     held && is_ours(settings, directory)
 }
@@ -145,20 +147,21 @@ pub(super) fn is_held(settings: &VolumeSettings, directory: &Path) -> bool {
 /// dead.
 pub(super) fn is_ours(settings: &VolumeSettings, directory: &Path) -> bool {
     let mounted = fuse::mounted_at(directory).ok().flatten();
-    mounted.is_some_and(|mounted| belongs(&mounted, settings.holder.as_deref()))
+    mounted.is_some_and(|mounted| belongs(&mounted, settings.descriptor_store.as_deref()))
 }
 
 /// Whether it is a mount of the daemon with that holder. A mount without a name counts as ours:
 /// some releases gave none.
-fn belongs(mounted: &MountedFileSystem, holder: Option<&Path>) -> bool {
-    let sources = [fuse::source(owner(holder)), fuse::source(0)];
+fn belongs(mounted: &MountedFileSystem, descriptor_store: Option<&Path>) -> bool {
+    let sources = [fuse::source(owner(descriptor_store)), fuse::source(0)];
     fuse::is_replicated(&mounted.kind) && sources.contains(&mounted.source)
 }
 
 /// A number for the daemon: several may run on one machine, each with a holder of its own.
-fn owner(holder: Option<&Path>) -> u64 {
-    let Some(holder) = holder else { return 0 };
-    let place: PathBuf = std::path::absolute(holder).unwrap_or_else(|_| holder.to_owned());
+fn owner(descriptor_store: Option<&Path>) -> u64 {
+    let Some(descriptor_store) = descriptor_store else { return 0 };
+    let place: PathBuf =
+        std::path::absolute(descriptor_store).unwrap_or_else(|_| descriptor_store.to_owned());
     let hash = blake3::hash(place.as_os_str().as_encoded_bytes());
     let (first, _) = hash.as_bytes().split_first_chunk().expect("a hash has 32 bytes");
     u64::from_be_bytes(*first)
@@ -169,7 +172,7 @@ pub(super) fn obstacle(settings: &VolumeSettings, directory: &Path) -> Option<St
     let mounts = fuse::mounts_at(directory).ok()?;
     let (top, beneath) = mounts.split_last()?;
     let place = directory.display();
-    if fuse::is_replicated(&top.kind) && !belongs(top, settings.holder.as_deref()) {
+    if fuse::is_replicated(&top.kind) && !belongs(top, settings.descriptor_store.as_deref()) {
         return Some(format!(
             "{place} is replicated by another daemon of this machine already: stop it there, or \
              give each daemon a directory of its own"
@@ -184,9 +187,9 @@ pub(super) fn obstacle(settings: &VolumeSettings, directory: &Path) -> Option<St
     })
 }
 
-fn connect(settings: &VolumeSettings) -> Option<HolderClient> {
-    let path = settings.holder.as_deref()?;
-    HolderClient::connect(path)
+fn connect(settings: &VolumeSettings) -> Option<DescriptorStoreClient> {
+    let path = settings.descriptor_store.as_deref()?;
+    DescriptorStoreClient::connect(path)
         .inspect_err(|error| tracing::debug!(%error, "no holder: a crash will be seen"))
         .ok()
 }

@@ -14,24 +14,24 @@ use havre_runtime::{
     volume::{
         block::{BlockSettings, BlockVolume},
         link::{PeerLink, PeerLinks},
-        path::{DataPath, NewsRelay},
+        path::{DataPath, EventRelay},
     },
 };
 
 use super::{SyncTrust, VolumeHandle, VolumeSettings};
-use crate::storage::{holder, image};
+use crate::storage::{descriptor_store, image};
 
 #[derive(Debug)]
 pub enum OpenVolume {
-    Directories(VolumeHandle, NewsRelay),
-    Disks(BlockVolume, NewsRelay),
+    Directories(VolumeHandle, EventRelay),
+    Disks(BlockVolume, EventRelay),
 }
 
 impl DataPath for OpenVolume {
-    async fn order(&self, request: VolumeRequest) -> Outcome {
+    async fn command(&self, request: VolumeRequest) -> Outcome {
         match self {
             Self::Directories(handle, _) => handle.request(request).await,
-            Self::Disks(volume, _) => volume.order(request).await,
+            Self::Disks(volume, _) => volume.command(request).await,
         }
     }
 
@@ -75,23 +75,23 @@ impl VolumeOpener {
         let Some(settings) = BlockSettings::of(&self.state_dir, module, link, image::SYSTEM) else {
             return self.directories(module, rfs).map(Some);
         };
-        let port = holder::HeldPort::new(&self.holder(), &module.name);
+        let port = descriptor_store::HeldPort::new(&self.descriptor_store(), &module.name);
         let settings = BlockSettings { port_keeper: Some(Arc::new(port)), ..settings };
-        let (volume, news) = BlockVolume::start(settings)?;
-        Ok(Some(OpenVolume::Disks(volume, NewsRelay::start(module.id, news, self.inbox.clone()))))
+        let (volume, event) = BlockVolume::start(settings)?;
+        Ok(Some(OpenVolume::Disks(volume, EventRelay::start(module.id, event, self.inbox.clone()))))
     }
 
     /// Starts the holder if none runs, and returns its socket.
-    fn holder(&self) -> PathBuf {
-        let socket = holder::socket_in(&self.state_dir);
-        if let Err(error) = holder::ensure(&self.program, &socket) {
+    fn descriptor_store(&self) -> PathBuf {
+        let socket = descriptor_store::socket_in(&self.state_dir);
+        if let Err(error) = descriptor_store::ensure(&self.program, &socket) {
             tracing::warn!(%error, "no holder: applications will see it when this daemon dies");
         }
         socket
     }
 
     fn directories(&self, module: &InstalledModule, rfs: &RfsConfig) -> Result<OpenVolume> {
-        let socket = self.holder();
+        let socket = self.descriptor_store();
         let PeerLink { listen, peer, security } = self.links.of(module)?;
         let settings = VolumeSettings {
             module: module.id,
@@ -101,13 +101,13 @@ impl VolumeOpener {
             listen,
             peer,
             security,
-            holder: Some(socket),
+            descriptor_store: Some(socket),
             trust: SyncTrust::of(&self.state_dir, &module.name),
             seed: self.seed,
         };
         create_private_dir(&settings.state_dir)
             .with_context(|| settings.state_dir.display().to_string())?;
-        let (handle, news) = super::start(settings)?;
-        Ok(OpenVolume::Directories(handle, NewsRelay::start(module.id, news, self.inbox.clone())))
+        let (handle, event) = super::start(settings)?;
+        Ok(OpenVolume::Directories(handle, EventRelay::start(module.id, event, self.inbox.clone())))
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use havre_core::{
     replication::{quarantine::CopySize, record::Location},
-    status::KeptAside,
+    status::QuarantinedFiles,
 };
 use havre_replication::files::{
     directories::ReplicatedDirectories,
@@ -32,7 +32,7 @@ const SIZING_SHARE_MIN: Duration = Duration::from_millis(100);
 const COUNTED_MAX: u64 = 1_000_000;
 
 /// Every quarantine folder in the replicated directories of a module.
-pub(super) fn kept_aside(settings: &VolumeSettings) -> Vec<KeptAside> {
+pub(super) fn quarantined_folders(settings: &VolumeSettings) -> Vec<QuarantinedFiles> {
     let mut kept = Vec::new();
     for config in &settings.rfs.directories {
         let [housekeeping, diverged] = [HOUSEKEEPING, DIVERGED].map(OsStr::from_bytes);
@@ -40,7 +40,7 @@ pub(super) fn kept_aside(settings: &VolumeSettings) -> Vec<KeptAside> {
         // Without the folder nothing was kept; one that cannot be read is not ours.
         for entry in fs::read_dir(generations).into_iter().flatten().flatten() {
             let entries = count(&entry.path());
-            kept.push(KeptAside { place: entry.path().display().to_string(), entries });
+            kept.push(QuarantinedFiles { place: entry.path().display().to_string(), entries });
         }
     }
     kept.sort();

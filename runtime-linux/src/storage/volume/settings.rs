@@ -25,8 +25,8 @@ pub struct VolumeSettings {
     pub peer: SocketAddr,
     /// How the peer is recognised.
     pub security: ConnectionSecurity,
-    /// Socket of the process that keeps mounts while this daemon restarts; see [`crate::storage::holder`].
-    pub holder: Option<PathBuf>,
+    /// Socket of the process that keeps mounts while this daemon restarts; see [`crate::storage::descriptor_store`].
+    pub descriptor_store: Option<PathBuf>,
     /// Whether syncs of the replicated directories can be believed.
     pub trust: SyncTrust,
     /// For names of streams; drawn at random for each run of the daemon.
@@ -39,8 +39,8 @@ impl VolumeSettings {
     }
 
     /// Opens the marks of the module's copy on this node.
-    pub(super) fn open_marks(&self) -> io::Result<DirtySet> {
-        crate::storage::volume::marklog::open_dirty_set(
+    pub(super) fn open_dirty_set(&self) -> io::Result<DirtySet> {
+        crate::storage::volume::intent_log::open_dirty_set(
             &self.state_dir,
             &format!("{}.intent", self.module),
         )

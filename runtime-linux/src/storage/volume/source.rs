@@ -15,11 +15,11 @@ use havre_core::{
     ids::OpId,
     machine::Machine as _,
     replication::{
-        intent::{Intent, MarkId, MarkSet},
+        intent::{DirtyRegionId, DirtyRegionSet, Intent},
         record::{FileId, FileTime, ReplicatedChange},
         source::{
-            ApplyOutcome, ReplicationSource, RequestTicket, RequestVerdict, SourceConfig,
-            SourceInput, SourceOrder, SourceRequestKind, TICKETS_MAX,
+            ApplyOutcome, ReplicationSource, RequestDisposition, RequestTicket, SourceCommand,
+            SourceConfig, SourceInput, SourceRequestKind, TICKETS_MAX,
         },
     },
     rng::Rng,
@@ -41,13 +41,14 @@ use havre_runtime::{
 use rustix::io::Errno;
 
 use super::{
-    mounting, settings::VolumeSettings, strangers::ForeignWriters, trust::SyncTrust,
-    unseen::BackgroundSearch, uring::FlushRing, verification,
+    mounting, offline_changes::BackgroundSearch, out_of_band_writers::ForeignWriters,
+    settings::VolumeSettings, trust::SyncTrust, uring::FlushRing, verification,
 };
 use crate::{
     daemon::clock,
     fuse::{AppliedOperation, FuseSession, MountOptions, Operation},
     process::waker::Waker,
+    storage::volume::error::VolumeError,
 };
 
 mod closing;
@@ -58,9 +59,9 @@ mod flushing;
 mod intake;
 mod meter;
 mod mounts;
+mod out_of_band_writers;
 mod peer;
 mod shipping;
-mod strangers;
 mod verifying;
 mod yielding;
 
@@ -73,7 +74,7 @@ use shipping::Shipping;
 /// An open request of the application.
 #[expect(clippy::large_enum_variant, reason = "a box would be an allocation for each request")]
 enum PendingOperation {
-    Waiting(u8, Operation, MarkSet),
+    Waiting(u8, Operation, DirtyRegionSet),
     Flushing(u8, Operation),
     Done(u8, AppliedOperation),
 }
@@ -93,8 +94,8 @@ pub(super) struct SourceDataPath {
     /// The search for what others changed before the start. No target is admitted before it ends:
     /// `admissions` wait.
     looking: Option<BackgroundSearch>,
-    admissions: Vec<(OpId, SourceOrder)>,
-    strangers: ForeignWriters,
+    admissions: Vec<(OpId, SourceCommand)>,
+    out_of_band_writers: ForeignWriters,
     sessions: Vec<FuseSession>,
     directories: Vec<PathBuf>,
     write: WriteMode,
@@ -103,7 +104,7 @@ pub(super) struct SourceDataPath {
     free: Vec<RequestTicket>,
     next_ticket: u32,
     /// The order to end, until the kernel has handed over what it holds back.
-    closing: Option<(OpId, SourceOrder)>,
+    closing: Option<(OpId, SourceCommand)>,
     trust: SyncTrust,
     flushing: Flushing,
     syncer: HelperThread<SourceReport>,
@@ -131,7 +132,7 @@ impl SourceDataPath {
         mut table: DirtySet,
         generation: Generation,
         waker: &Arc<Waker>,
-    ) -> Result<Self, (DirtySet, String)> {
+    ) -> Result<Self, (DirtySet, VolumeError)> {
         match Self::mount(settings) {
             Ok((sessions, places)) => {
                 let rfs = &settings.rfs;
@@ -141,7 +142,7 @@ impl SourceDataPath {
                     ..SourceConfig::new(settings.module, settings.signature, rfs, bytes)
                 };
                 let looking = BackgroundSearch::begin(&mut table, &places, waker);
-                let intent = Intent::recovered(table.marks());
+                let intent = Intent::recovered(table.dirty_regions());
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
                 let machine = ReplicationSource::new(config, generation, intent, rng);
                 let files = FileSource::new(places.clone(), table);
@@ -151,7 +152,7 @@ impl SourceDataPath {
                     files,
                     looking,
                     admissions: Vec::new(),
-                    strangers: ForeignWriters::begin(settings, &places, waker, true),
+                    out_of_band_writers: ForeignWriters::begin(settings, &places, waker, true),
                     verification: SourceVerification::new(verification::setup(
                         settings, &places, waker,
                     )),
@@ -173,7 +174,7 @@ impl SourceDataPath {
                     settings: settings.clone(),
                     gone: Vec::new(),
                 }
-                .look_for_strangers())
+                .look_for_out_of_band_writers())
             }
             Err(error) => {
                 settings.rfs.directories.iter().for_each(|dir| mounting::close(settings, &dir.dir));
@@ -184,12 +185,12 @@ impl SourceDataPath {
 
     fn mount(
         settings: &VolumeSettings,
-    ) -> Result<(Vec<FuseSession>, ReplicatedDirectories), String> {
+    ) -> Result<(Vec<FuseSession>, ReplicatedDirectories), VolumeError> {
         let mut sessions = Vec::new();
         let mut roots = Vec::new();
         for (index, config) in settings.rfs.directories.iter().enumerate() {
-            let root = u8::try_from(index).map_err(|_| "more than 256 replicated directories")?;
-            let explain = |error: Errno| format!("{}: {error}", config.dir.display());
+            let root = u8::try_from(index).map_err(|_| VolumeError::TooManyDirectories)?;
+            let explain = |error: Errno| VolumeError::at(&config.dir, error);
             let options = MountOptions {
                 direct: config.direct,
                 ..MountOptions::new(root, settings.rfs.write)
@@ -211,20 +212,20 @@ impl SourceDataPath {
     }
 
     /// Something else than the application has changed what lies under these marks.
-    fn marked(&mut self, marks: Vec<MarkId>, reason: String) {
-        marks.iter().for_each(|mark| self.files.history.doubt(*mark));
-        self.tell(SourceInput::Marked { marks, reason });
+    fn marked(&mut self, dirty_regions: Vec<DirtyRegionId>, reason: String) {
+        dirty_regions.iter().for_each(|dirty_region| self.files.history.doubt(*dirty_region));
+        self.tell(SourceInput::Marked { dirty_regions, reason });
     }
 
     /// Marks what others changed before the start, once that is known, and then admits the target.
-    fn take_unseen(&mut self) -> bool {
+    fn take_offline_changes(&mut self) -> bool {
         let Some(looking) = &self.looking else { return false };
-        let Some(marks) = looking.ended(&mut self.files.dirty) else { return false };
+        let Some(dirty_regions) = looking.ended(&mut self.files.dirty) else { return false };
         self.looking = None;
         let reason = "others have changed this copy".to_owned();
-        self.marked(marks, reason);
-        for (op, order) in std::mem::take(&mut self.admissions) {
-            self.tell(SourceInput::Order { op, order });
+        self.marked(dirty_regions, reason);
+        for (op, command) in std::mem::take(&mut self.admissions) {
+            self.tell(SourceInput::Command { op, command });
         }
         self.run();
         true
@@ -232,7 +233,7 @@ impl SourceDataPath {
 
     /// Ends: unmounts, and gives the marks back.
     pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
-        self.strangers.end(&mut self.files.dirty);
+        self.out_of_band_writers.end(&mut self.files.dirty);
         for (_, pending) in self.pending.drain() {
             let (root, applied) = match pending {
                 PendingOperation::Waiting(root, operation, _)
@@ -291,7 +292,7 @@ impl SourceDataPath {
 
         active |= self.take_flushes();
         active |= self.take_reports();
-        active |= self.take_unseen() | self.take_strangers();
+        active |= self.take_offline_changes() | self.take_out_of_band_writers();
         active |= self.take_peer();
         if self.closing.is_some() && self.state.machine.is_held_up() {
             // Otherwise the kernel's cache would wait for a target that is gone, and the end for
@@ -335,7 +336,8 @@ impl SourceDataPath {
         let files = self.sessions[usize::from(root)].files();
         let change =
             self.files.request(&self.state.machine, files, operation.in_directory(root), kind);
-        self.pending.insert(ticket, PendingOperation::Waiting(root, operation, change.marks));
+        self.pending
+            .insert(ticket, PendingOperation::Waiting(root, operation, change.dirty_regions));
         self.input(SourceInput::Submit { ticket, change });
     }
 
@@ -349,7 +351,8 @@ impl SourceDataPath {
 
     fn apply_operation(&mut self, ticket: RequestTicket) {
         use ReplicatedChange::{Link, LinkOpen, Rename};
-        let Some(PendingOperation::Waiting(root, operation, marks)) = self.pending.remove(&ticket)
+        let Some(PendingOperation::Waiting(root, operation, dirty_regions)) =
+            self.pending.remove(&ticket)
         else {
             unreachable!("a change is applied once");
         };
@@ -359,7 +362,7 @@ impl SourceDataPath {
         }
         let applied = files.apply(operation);
         self.flushing.changed();
-        self.strangers.note_own_change();
+        self.out_of_band_writers.note_own_change();
         let ended = match (applied.error(), applied.changes().is_empty()) {
             (None, _) => ApplyOutcome::Changed,
             (Some(_), true) => ApplyOutcome::Refused,
@@ -377,7 +380,7 @@ impl SourceDataPath {
         {
             self.verification.names_moved();
         }
-        let change = AppliedChange { ticket, marks, operation, changes, modified };
+        let change = AppliedChange { ticket, dirty_regions, operation, changes, modified };
         self.files.applied(&self.state.machine, change);
         self.pending.insert(ticket, PendingOperation::Done(root, applied));
         if ended == ApplyOutcome::Changed {
@@ -407,10 +410,10 @@ impl SourceDataPath {
         Some((file.id, FileTime { seconds: stat.st_mtime, nanoseconds }))
     }
 
-    fn reply(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
+    fn reply(&mut self, ticket: RequestTicket, verdict: RequestDisposition) {
         let error = match verdict {
-            RequestVerdict::AsApplied => None,
-            RequestVerdict::Fenced | RequestVerdict::LocalFailure => Some(Errno::IO),
+            RequestDisposition::AsApplied => None,
+            RequestDisposition::Fenced | RequestDisposition::LocalFailure => Some(Errno::IO),
         };
         let pending = self.pending.remove(&ticket).expect("a request is answered once");
         self.free.push(ticket);

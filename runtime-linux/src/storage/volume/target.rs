@@ -9,18 +9,20 @@
 use std::{collections::VecDeque, ops::Range, os::fd::BorrowedFd, sync::Arc};
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     generation::Generation,
     ids::Seq,
     machine::{Machine as _, earliest},
     replication::{
-        intent::MarkId,
+        StoreFailure,
+        intent::DirtyRegionId,
         stream::{ItemKey, StreamElement, ToSource, ToTarget, split_frame},
         target::{ReplicationTarget, TargetConfig, TargetInput},
     },
     time::Instant,
 };
 use havre_replication::{
+    ReplicationError,
     driver::{TargetDriver, TargetDriverState, TargetLink},
     files::{
         apply::ChangeApplier,
@@ -38,18 +40,20 @@ use havre_runtime::volume::{
 };
 use rustix::event::PollFd;
 
-pub(super) mod duty;
-mod marks;
-mod quarantine;
-mod strangers;
+use crate::storage::volume::error::VolumeError;
 
-use self::{marks::MarksSearch, quarantine::TargetQuarantine};
+mod dirty_regions;
+pub(super) mod duty;
+mod out_of_band_writers;
+mod quarantine;
+
+use self::{dirty_regions::DirtyRegionSearch, quarantine::TargetQuarantine};
 use super::{
     fs::{descriptor, root_handle},
+    offline_changes::BackgroundSearch,
+    out_of_band_writers::ForeignWriters,
     readonly,
     settings::VolumeSettings,
-    strangers::ForeignWriters,
-    unseen::BackgroundSearch,
     uring::FlushRing,
     usable, verification,
 };
@@ -73,7 +77,7 @@ pub(super) struct TargetDataPath {
     files: FileTarget,
     /// The search for what others changed before the start. No connection is made before it ends.
     looking: Option<BackgroundSearch>,
-    strangers: ForeignWriters,
+    out_of_band_writers: ForeignWriters,
     quarantine: TargetQuarantine,
     settings: VolumeSettings,
     peer: SourceConnection,
@@ -83,7 +87,7 @@ pub(super) struct TargetDataPath {
     flushes_ok: bool,
     pace: SyncPace,
     syncer: HelperThread<bool>,
-    marks_search: MarksSearch,
+    dirty_regions_search: DirtyRegionSearch,
     verification: TargetVerification,
 }
 
@@ -95,7 +99,7 @@ impl TargetDataPath {
         mut table: DirtySet,
         generation: Generation,
         waker: &Arc<Waker>,
-    ) -> Result<Self, (DirtySet, String)> {
+    ) -> Result<Self, (DirtySet, VolumeError)> {
         let parts = Self::prepare(settings, waker).and_then(|(places, ring, syncer)| {
             Ok((TargetQuarantine::begin(settings, &places, waker)?, places, ring, syncer))
         });
@@ -107,14 +111,14 @@ impl TargetDataPath {
             }
         };
         let repair = verification::prepare_repair(settings, &mut places, &mut table);
-        quarantine.has_news |= repair.is_some();
+        quarantine.has_event |= repair.is_some();
         // What an earlier role wrote may be in the cache only, and later syncs may cover only files
         // that change from here on.
         let mut applier = ChangeApplier::new(places, open_max());
         let synced = settings.trust.sync_everything(applier.places());
-        if synced.is_err() && table.persist(&[MarkId::EVERYTHING]).is_err() {
+        if synced.is_err() && table.persist(&[DirtyRegionId::EVERYTHING]).is_err() {
             settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
-            return Err((table, "the local disk cannot be synced".into()));
+            return Err((table, VolumeError::Unsynced));
         }
         let looking = BackgroundSearch::begin(&mut table, applier.places(), waker);
         let config = TargetConfig {
@@ -128,7 +132,7 @@ impl TargetDataPath {
         Ok(Self {
             state,
             looking,
-            strangers: ForeignWriters::begin(settings, applier.places(), waker, false),
+            out_of_band_writers: ForeignWriters::begin(settings, applier.places(), waker, false),
             verification: TargetVerification::new(verification::setup(
                 settings,
                 applier.places(),
@@ -144,17 +148,17 @@ impl TargetDataPath {
             flushes_ok: true,
             pace: SyncPace::default(),
             syncer,
-            marks_search: MarksSearch::new(waker),
+            dirty_regions_search: DirtyRegionSearch::new(waker),
         })
     }
 
     fn prepare(
         settings: &VolumeSettings,
         waker: &Arc<Waker>,
-    ) -> Result<(ReplicatedDirectories, FlushRing, HelperThread<bool>), String> {
+    ) -> Result<(ReplicatedDirectories, FlushRing, HelperThread<bool>), VolumeError> {
         let mut roots = Vec::new();
         for config in &settings.rfs.directories {
-            let explain = |error: std::io::Error| format!("{}: {error}", config.dir.display());
+            let explain = |error: std::io::Error| VolumeError::at(&config.dir, error);
             roots.push((root_handle(&config.dir).map_err(explain)?, ExcludedEntries::new(config)?));
             readonly::cover(&config.dir).map_err(explain)?;
         }
@@ -169,7 +173,7 @@ impl TargetDataPath {
 
     /// Ends: uncovers the directories, and gives the marks back.
     pub(super) fn end(mut self) -> DirtySet {
-        self.strangers.end(&mut self.files.dirty);
+        self.out_of_band_writers.end(&mut self.files.dirty);
         self.settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
         self.files.dirty
     }
@@ -191,8 +195,9 @@ impl TargetDataPath {
     /// Does what can be done now; says whether it did anything.
     pub(super) fn turn(&mut self) -> bool {
         let now = clock::now();
-        let mut active =
-            self.take_strangers() | self.turn_quarantine(now) | self.take_searched_marks();
+        let mut active = self.take_out_of_band_writers()
+            | self.turn_quarantine(now)
+            | self.take_searched_dirty_regions();
         if let Some(looking) = &self.looking {
             let ended = looking.ended(&mut self.files.dirty).is_some();
             self.looking.take_if(|_| ended);
@@ -216,7 +221,7 @@ impl TargetDataPath {
         while let Some(answer) = self.verification.next_answer() {
             self.peer.send(&answer);
         }
-        self.state.reports.events.extend(self.verification.news.take());
+        self.state.reports.events.extend(self.verification.event.take());
         self.flush();
         if let Err(error) = self.ring.submit() {
             tracing::error!(%error, "the disk ring takes nothing");
@@ -235,7 +240,7 @@ impl TargetDataPath {
 
     fn flush(&mut self) {
         if let Err(reason) = self.peer.flush() {
-            self.lose(&reason);
+            self.lose(&reason.to_string());
         }
     }
 
@@ -246,7 +251,7 @@ impl TargetDataPath {
                 self.input(TargetInput::Connected);
             }
             Ok(FromSource::Bytes) => self.take_batch(),
-            Err(reason) => self.lose(&reason),
+            Err(reason) => self.lose(&reason.to_string()),
         }
         true
     }
@@ -272,11 +277,11 @@ impl TargetDataPath {
             }
         }
         // Before the acknowledgement, so that the copy shows a change right after its barrier.
-        let saved = self.files.save_marks();
+        let saved = self.files.save_dirty_regions();
         self.input(TargetInput::BatchEnd);
         if let Err(error) = self.peer.flush() {
             // Acted on below, after what has arrived was carried out with its bytes.
-            fault.get_or_insert(error);
+            fault.get_or_insert(error.to_string());
         }
         self.apply_due(&input, saved);
         self.input(TargetInput::BatchEnd);
@@ -306,28 +311,34 @@ impl TargetDataPath {
     }
 
     /// `saved`: whether the marks of these elements are durable.
-    fn apply_due(&mut self, input: &[u8], saved: Result<(), String>) {
+    fn apply_due(&mut self, input: &[u8], saved: Result<(), StoreFailure>) {
         while let Some(waiting) = self.waiting.pop_front() {
             let payload = input.get(waiting.payload.clone()).unwrap_or_default();
             let result = saved.clone().and_then(|()| self.carry_out(&waiting.element, payload));
             self.input(TargetInput::Applied { seq: waiting.seq, result });
         }
         if let Err(error) = saved {
-            self.tell(TargetInput::Spoiled { error });
+            self.tell(TargetInput::Spoiled { error: error.to_string() });
         }
     }
 
-    fn carry_out(&mut self, element: &StreamElement, payload: &[u8]) -> Result<(), String> {
+    fn carry_out(&mut self, element: &StreamElement, payload: &[u8]) -> Result<(), StoreFailure> {
         let answer = match element {
-            StreamElement::Verify(body) => {
-                self.verification.take(body)?.map(|question| self.verification.answer_now(question))
-            }
+            StreamElement::Verify(body) => self
+                .verification
+                .take(body)
+                .map_err(StoreFailure::of)?
+                .map(|question| self.verification.answer_now(question)),
             _ => {
                 let is_step = matches!(element, StreamElement::Item { .. });
-                is_step.then(|| self.quarantine.refusal()).flatten().map_or(Ok(()), Err)?;
+                is_step
+                    .then(|| self.quarantine.refusal())
+                    .flatten()
+                    .map(StoreFailure)
+                    .map_or(Ok(()), Err)?;
                 let done = self.files.carry_out(element, payload);
-                self.strangers.note_own_change();
-                done.map_err(|failure| self.in_words(failure))?
+                self.out_of_band_writers.note_own_change();
+                done.map_err(|failure| StoreFailure(self.in_words(failure)))?
             }
         };
         answer.iter().for_each(|answer| self.peer.send(answer));
@@ -363,8 +374,8 @@ impl TargetDataPath {
 }
 
 impl TargetLink for TargetDataPath {
-    fn connect(&mut self, now: Instant) -> Result<(), String> {
-        self.marks_search.cancel();
+    fn connect(&mut self, now: Instant) -> Result<(), ReplicationError> {
+        self.dirty_regions_search.cancel();
         self.peer.connect(now)
     }
 
@@ -373,7 +384,7 @@ impl TargetLink for TargetDataPath {
     }
 
     fn disconnect(&mut self, now: Instant) {
-        self.marks_search.cancel();
+        self.dirty_regions_search.cancel();
         self.peer.disconnect(now);
     }
 }
@@ -397,7 +408,7 @@ impl TargetDriver for TargetDataPath {
         self.compare_copies();
     }
 
-    fn forget_marks(&mut self) {
+    fn forget_dirty_regions(&mut self) {
         self.files.dirty.clear_all();
     }
 
@@ -422,14 +433,14 @@ impl TargetDriver for TargetDataPath {
         });
     }
 
-    fn observe(&mut self, event: &VolumeNews) {
+    fn observe(&mut self, event: &VolumeEvent) {
         match event {
-            VolumeNews::CaughtUp { .. } => {
+            VolumeEvent::CaughtUp { .. } => {
                 self.settings.trust.restore();
                 self.files.dirty.resync_ended();
                 self.end_quarantine();
             }
-            VolumeNews::PeerLost { .. } | VolumeNews::Failed { .. } => self.report_quarantine(),
+            VolumeEvent::PeerLost { .. } | VolumeEvent::Failed { .. } => self.report_quarantine(),
             _ => {}
         }
     }

@@ -7,10 +7,7 @@ mod random;
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
-    os::unix::{
-        ffi::OsStrExt as _,
-        fs::{MetadataExt as _, PermissionsExt as _, symlink},
-    },
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -19,14 +16,14 @@ use std::{
 pub(crate) use self::random::*;
 
 /// Longest wait for anything: it ends a test that would hang.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 /// Waits until `is_so` holds, and fails after [`PATIENCE`].
 #[track_caller]
 pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_LIMIT;
     while !is_so() {
-        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
+        assert!(Instant::now() < end, "{what}: not within {WAIT_LIMIT:?}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -63,7 +60,7 @@ impl Tree {
     #[track_caller]
     pub fn read_without(root: &Path, excluded: fn(&Path) -> bool) -> Self {
         let mut tree = Self::default();
-        tree.visit((root, excluded), Path::new(""), &mut HashMap::new());
+        tree.visit(root, excluded, Path::new(""), &mut HashMap::new());
         tree
     }
 
@@ -76,7 +73,8 @@ impl Tree {
 
     fn visit(
         &mut self,
-        (root, excluded): (&Path, fn(&Path) -> bool),
+        root: &Path,
+        excluded: fn(&Path) -> bool,
         at: &Path,
         names: &mut HashMap<u64, PathBuf>,
     ) {
@@ -114,7 +112,7 @@ impl Tree {
                 let hidden =
                     at.as_os_str().is_empty() && (name == ".havre" || name == "lost+found");
                 if !hidden && !excluded(&at.join(&name)) {
-                    self.visit((root, excluded), &at.join(name), names);
+                    self.visit(root, excluded, &at.join(name), names);
                 }
             }
         }

@@ -4,44 +4,40 @@
 mod apply;
 mod barriers;
 mod crossing;
+mod descriptor_store;
 mod directories;
 mod dirty_set;
 mod ending;
 mod faults;
-mod holder;
 mod names;
+mod offline_changes;
+mod out_of_band_writers;
 mod quarantine;
 mod random;
 mod resync;
 mod returning;
 mod source;
-mod strangers;
 mod times;
-mod unseen;
 
 use std::{
     fs::{self, File, OpenOptions},
     io::{Seek as _, SeekFrom, Write as _},
-    net::{SocketAddr, TcpListener},
     os::unix::fs::{FileExt as _, PermissionsExt as _, symlink},
-    path::{Path, PathBuf},
-    thread::JoinHandle,
-    time::{Duration, Instant},
+    path::Path,
+    time::Duration,
 };
 
 use havre_core::{
-    config::module::{BarrierAcknowledgement, ReplicatedConfig, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeNews, VolumeRequest},
-    generation::{Generation, Origin},
-    ids::{ModuleId, NodeId},
+    config::module::{BarrierAcknowledgement, ReplicatedConfig, WriteMode},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
+    ids::NodeId,
 };
 use havre_harness::need;
 use tempfile::{TempDir, tempdir};
-use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::{
-    ConnectionSecurity, SyncTrust, VolumeHandle, VolumeSettings, start,
-    testkit::{PATIENCE, Tree, assert_equal, pair::*, until},
+    SyncTrust, start,
+    testkit::{Tree, WAIT_LIMIT, assert_equal, pair::*, until},
 };
 
 #[test]
@@ -100,7 +96,7 @@ fn a_barrier_waits_for_the_peer_until_the_source_may_go_on_alone() {
     let writer = std::thread::spawn(move || write_synced(&path, b"after"));
     std::thread::sleep(Duration::from_millis(200));
     assert!(!writer.is_finished(), "the barrier must not complete without the peer");
-    pair.solo();
+    pair.standalone();
     ended(writer);
     pair.admit(false);
     pair.follow();
@@ -193,7 +189,7 @@ fn a_renamed_directory_is_not_copied_after_a_cut() {
     write_synced(&pair.source.path("old/big"), &pattern(8 << 20, 6));
     pair.target.crash();
     pair.source.wait_lost();
-    pair.solo();
+    pair.standalone();
     fs::rename(pair.source.path("old"), pair.source.path("new")).expect("rename");
     pair.admit(false);
     pair.follow();
@@ -219,10 +215,10 @@ fn data_kept_from_a_split_brain_are_told_now_and_at_each_start() {
         full: false,
         source: NodeId(0),
         generation: generation(1),
-        keep_aside: Some(generation(7)),
+        quarantine_as: Some(generation(7)),
     });
-    let told = |news: &VolumeNews| match news {
-        VolumeNews::KeptAside(kept) if !kept.is_empty() => Some(kept.clone()),
+    let told = |event: &VolumeEvent| match event {
+        VolumeEvent::QuarantinedFiles(kept) if !kept.is_empty() => Some(kept.clone()),
         _ => None,
     };
     let kept = pair.target.wait(told);

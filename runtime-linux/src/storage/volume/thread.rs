@@ -15,7 +15,7 @@ use std::{
 };
 
 use havre_core::{
-    effect::{Outcome, StorageProbe, VolumeNews, VolumeRequest},
+    effect::{Outcome, StorageProbe, VolumeEvent, VolumeRequest},
     ids::ModuleId,
     status::StorageTarget,
     time::Instant,
@@ -116,11 +116,11 @@ impl Drop for VolumeHandle {
 /// [`VolumeRequest::Prepare`].
 pub fn start(
     settings: VolumeSettings,
-) -> io::Result<(VolumeHandle, mpsc::UnboundedReceiver<VolumeNews>)> {
+) -> io::Result<(VolumeHandle, mpsc::UnboundedReceiver<VolumeEvent>)> {
     let mounts_outlived = mounting::all_are_held(&settings);
     let waker = Arc::new(Waker::new()?);
-    let (control, orders) = channel();
-    let (news, receiver) = mpsc::unbounded_channel();
+    let (control, commands) = channel();
+    let (event, receiver) = mpsc::unbounded_channel();
     let name = format!("havre-{}", settings.module);
     let (module, directories) = (settings.module, Arc::new(ProbedDirectories::of(&settings)));
     if mounts_outlived {
@@ -130,8 +130,18 @@ pub fn start(
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         let (roles, labels) = (DataPathRoles::default(), CopyLabels::of(&settings, &own));
         let (table, mounts) = (None, File::open("/proc/self/mountinfo").ok());
-        VolumeThread { settings, waker: own, orders, news, roles, table, labels, probed, mounts }
-            .run();
+        VolumeThread {
+            settings,
+            waker: own,
+            commands,
+            event,
+            roles,
+            table,
+            labels,
+            probed,
+            mounts,
+        }
+        .run();
     })?;
     let thread = Some(thread);
     Ok((VolumeHandle { module, directories, mounts_outlived, control, waker, thread }, receiver))
@@ -149,8 +159,8 @@ enum LoopDecision {
 struct VolumeThread {
     settings: VolumeSettings,
     waker: Arc<Waker>,
-    orders: Receiver<VolumeControl>,
-    news: mpsc::UnboundedSender<VolumeNews>,
+    commands: Receiver<VolumeControl>,
+    event: mpsc::UnboundedSender<VolumeEvent>,
     roles: DataPathRoles<SourceDataPath, TargetDataPath, oneshot::Sender<Outcome>>,
     /// The dirty regions while there is no role, once they have been read.
     table: Option<DirtySet>,
@@ -173,8 +183,8 @@ impl DataPathDriver for VolumeThread {
         let changed = match *request {
             VolumeRequest::Prepare => return Some(self.prepared()),
             VolumeRequest::Serve { generation, held } => self.become_source(generation, held),
-            VolumeRequest::Follow { generation, keep_aside, full, .. } => {
-                self.become_target(generation, keep_aside, full)
+            VolumeRequest::Follow { generation, quarantine_as, full, .. } => {
+                self.become_target(generation, quarantine_as, full)
             }
             _ if matches!(self.roles.role, DataPathRole::Idle) => {
                 self.end_left_mounts();
@@ -186,7 +196,7 @@ impl DataPathDriver for VolumeThread {
                 Ok(())
             }
         };
-        Some(changed.map_or_else(Outcome::Failed, |()| Outcome::Done))
+        Some(changed.map_or_else(|error| Outcome::Failed(error.to_string()), |()| Outcome::Done))
     }
 
     fn answer(&mut self, asker: Self::Asker, outcome: Outcome) {
@@ -194,9 +204,9 @@ impl DataPathDriver for VolumeThread {
         let _ = asker.send(outcome);
     }
 
-    fn report(&mut self, event: VolumeNews) {
+    fn report(&mut self, event: VolumeEvent) {
         // Nobody listens only while the daemon ends.
-        let _ = self.news.send(event);
+        let _ = self.event.send(event);
     }
 }
 
@@ -204,7 +214,7 @@ impl VolumeThread {
     fn run(mut self) {
         let mut idle = IdlePolling::default();
         loop {
-            match self.take_orders() {
+            match self.take_commands() {
                 LoopDecision::GoOn => {}
                 LoopDecision::End => return self.leave(),
                 #[cfg(test)]
@@ -245,9 +255,9 @@ impl VolumeThread {
         }
     }
 
-    fn take_orders(&mut self) -> LoopDecision {
+    fn take_commands(&mut self) -> LoopDecision {
         loop {
-            match self.orders.try_recv() {
+            match self.commands.try_recv() {
                 Ok(VolumeControl::Request(request, asker)) => self.command(request, asker),
                 Ok(VolumeControl::End) | Err(TryRecvError::Disconnected) => {
                     return LoopDecision::End;

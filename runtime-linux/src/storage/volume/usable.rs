@@ -7,53 +7,40 @@ use havre_runtime::volume::room;
 use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 
 use super::{mounting, settings::VolumeSettings};
-use crate::{fuse, process::open_files};
+use crate::{fuse, process::open_files, storage::volume::error::VolumeError};
 
 /// Looks at a directory before it is mounted over, or covered.
 ///
 /// # Errors
 /// It cannot be used: why, and what to do.
-pub(super) fn check(settings: &VolumeSettings, config: &ReplicatedConfig) -> Result<(), String> {
-    let place = config.dir.display();
-    if let Some(obstacle) = mounting::obstacle(settings, &config.dir) {
-        return Err(obstacle);
+pub(super) fn check(
+    settings: &VolumeSettings,
+    config: &ReplicatedConfig,
+) -> Result<(), VolumeError> {
+    let dir = &config.dir;
+    if let Some(obstacle) = mounting::obstacle(settings, dir) {
+        return Err(VolumeError::Covered(obstacle));
     }
-    let kind = std::fs::metadata(&config.dir).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => format!(
-            "{place} does not exist on this node: make it, or mount the file system that it is on"
-        ),
-        _ => format!("{place}: {error}"),
+    let kind = std::fs::metadata(dir).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => VolumeError::Missing(dir.clone()),
+        _ => VolumeError::at(dir, error),
     })?;
     if !kind.is_dir() {
-        return Err(format!("{place} is not a directory: replicate the directory that it is in"));
+        return Err(VolumeError::NotADirectory(dir.clone()));
     }
-    let file_system = rustix::fs::statvfs(&config.dir).map_err(|e| format!("{place}: {e}"))?;
+    let file_system = rustix::fs::statvfs(dir).map_err(|error| VolumeError::at(dir, error))?;
     if file_system.f_flag.contains(StatVfsMountFlags::RDONLY) {
-        return Err(format!(
-            "{place} is on a read-only file system: remount it (`mount -o remount,rw`); if the \
-             kernel made it read-only after an error, check the disk first"
-        ));
+        return Err(VolumeError::ReadOnly(dir.clone()));
     }
-    if is_mixed_overlay(&config.dir, kind.dev()) {
-        return Err(format!(
-            "{place} is on an overlay of several file systems, whose files cannot be told apart by \
-             their numbers: mount an ordinary file system there (in a container, a volume)"
-        ));
+    if is_mixed_overlay(dir, kind.dev()) {
+        return Err(VolumeError::MixedOverlay(dir.clone()));
     }
-    // Serve even if the list of mounts cannot be read.
-    if let Some(inside) = fuse::mounts_below(&config.dir).unwrap_or_default().first() {
-        return Err(format!(
-            "{inside} is a file system of its own inside {place}, which applications cannot use \
-             while {place} is replicated: unmount it, or mount it elsewhere and replicate it as a \
-             directory of its own"
-        ));
+    if let Some(inside) = fuse::mounts_below(dir).unwrap_or_default().into_iter().next() {
+        return Err(VolumeError::NestedMount { directory: dir.clone(), inside });
     }
     for path in &config.to_check {
-        let path = config.dir.join(path);
-        path.symlink_metadata().map_err(|error| {
-            let path = path.display();
-            format!("{path}, which <tocheck> demands: {error}; is the right file system mounted?")
-        })?;
+        let path = dir.join(path);
+        path.symlink_metadata().map_err(|error| VolumeError::ToCheck { path, error })?;
     }
     Ok(())
 }
@@ -77,13 +64,10 @@ fn is_mixed_overlay(directory: &Path, device: u64) -> bool {
 ///
 /// # Errors
 /// It cannot be raised far enough.
-pub(super) fn check_limits() -> Result<(), String> {
+pub(super) fn check_limits() -> Result<(), VolumeError> {
     const LEAST: u64 = 8192;
     match open_files::raise() {
-        limit if limit < LEAST => Err(format!(
-            "this daemon may open only {limit} files, and replication needs {LEAST}: raise the \
-             hard limit (LimitNOFILE= of the service, `ulimit -Hn` of the shell)"
-        )),
+        limit if limit < LEAST => Err(VolumeError::OpenFileLimit { limit, needed: LEAST }),
         _ => Ok(()),
     }
 }

@@ -83,23 +83,24 @@ pub(super) struct OwnProcesses {
     /// Daemon, guard, and a holder that this release started.
     program: Option<String>,
     /// A holder may be of another release, which lies elsewhere.
-    holder: Option<u32>,
+    descriptor_store: Option<u32>,
 }
 
 impl OwnProcesses {
     /// This process, and the one that holds its mounts.
-    pub(super) fn with_holder(holder: Option<u32>) -> Self {
-        Self { program: program(Path::new("/proc/self")), holder }
+    pub(super) fn with_descriptor_store(descriptor_store: Option<u32>) -> Self {
+        Self { program: program(Path::new("/proc/self")), descriptor_store }
     }
 
     /// Whether it writes for the data path.
     pub(super) fn writes_as(&self, pid: u32) -> bool {
         // A data path that was begun by an earlier release writes through a mount of others.
-        pid == std::process::id() || self.holder == Some(pid)
+        pid == std::process::id() || self.descriptor_store == Some(pid)
     }
 
     pub(super) fn has(&self, process: &Path) -> bool {
-        program(process) == self.program || self.holder.is_some() && pid(process) == self.holder
+        program(process) == self.program
+            || self.descriptor_store.is_some() && pid(process) == self.descriptor_store
     }
 }
 
@@ -284,8 +285,8 @@ mod tests {
         let read = File::open(used.join("file")).expect("open");
         let _reader = Running::start(|command| command.stdin(Stdio::from(read)));
         let places = [&free, &used].map(|dir| FileSystemPlace::beneath(dir).expect("a place"));
-        let holder = Running::start(|command| command.current_dir(&used));
-        let own = OwnProcesses::with_holder(Some(holder.0.id()));
+        let descriptor_store = Running::start(|command| command.current_dir(&used));
+        let own = OwnProcesses::with_descriptor_store(Some(descriptor_store.0.id()));
         let users = look(&places, &own, || true);
         let files = |process: PathBuf| {
             let user = users.iter().find(|user| user.process == process).expect("found");
@@ -311,7 +312,7 @@ mod tests {
         let has_ended = || fs::read_link(inside.process().join("cwd")).is_err();
         crate::storage::volume::testkit::until("the end of the first thread", has_ended);
         let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
-        assert_eq!(look(&places, &OwnProcesses::with_holder(None), || true).len(), 1);
+        assert_eq!(look(&places, &OwnProcesses::with_descriptor_store(None), || true).len(), 1);
     }
 
     #[test]

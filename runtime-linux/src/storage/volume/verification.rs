@@ -2,12 +2,12 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use havre_core::effect::VolumeNews;
+use havre_core::effect::VolumeEvent;
 use havre_replication::{
     files::{directories::ReplicatedDirectories, dirty_set::DirtySet},
     verify::{reader::DirectoryReader, repair},
 };
-use havre_runtime::volume::verification::{OrderedRepair, VerificationSetup};
+use havre_runtime::volume::verification::{RequestedRepair, VerificationSetup};
 
 use super::settings::VolumeSettings;
 use crate::process::waker::Waker;
@@ -36,11 +36,11 @@ pub(super) fn prepare_repair(
     settings: &VolumeSettings,
     places: &mut ReplicatedDirectories,
     table: &mut DirtySet,
-) -> Option<Vec<VolumeNews>> {
-    let OrderedRepair { differences, folder } = OrderedRepair::take(&settings.state_dir)?;
-    let warning = |(difference, why)| OrderedRepair::failure(&roots(settings), difference, why);
+) -> Option<Vec<VolumeEvent>> {
+    let RequestedRepair { differences, folder } = RequestedRepair::take(&settings.state_dir)?;
+    let warning = |(difference, why)| RequestedRepair::failure(&roots(settings), difference, why);
     Some(match repair::prepare_repair(places, table, &differences, &folder) {
         Ok(failed) => failed.into_iter().map(warning).collect(),
-        Err(error) => vec![VolumeNews::Warning(format!("nothing is repaired: {error}"))],
+        Err(error) => vec![VolumeEvent::Warning(format!("nothing is repaired: {error}"))],
     })
 }

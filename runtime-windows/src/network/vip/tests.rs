@@ -4,13 +4,13 @@ use havre_runtime::system::vip::AnnouncementRepetition;
 
 use super::*;
 use crate::{
-    network::{NetworkCard, NetworkPicture},
+    network::{NetworkInterface, NetworkSnapshot},
     testing::until,
 };
 
 #[derive(Default)]
 struct ModelState {
-    picture: NetworkPicture,
+    cluster_status: NetworkSnapshot,
     /// Questions that another host will still answer.
     claims: u32,
     /// Another host has the address and was not heard.
@@ -29,13 +29,13 @@ impl ModelNetwork {
 
     /// Card and prefix of the virtual address.
     fn place(&self) -> Option<(u32, u8)> {
-        self.state().picture.find(vip().addr).map(|address| (address.card, address.prefix))
+        self.state().cluster_status.find(vip().addr).map(|address| (address.nic, address.prefix))
     }
 }
 
 impl NetworkStack for ModelNetwork {
-    fn read(&self) -> io::Result<NetworkPicture> {
-        Ok(self.state().picture.clone())
+    fn read(&self) -> io::Result<NetworkSnapshot> {
+        Ok(self.state().cluster_status.clone())
     }
 
     fn claimant(&self, _: u32, _: IpAddr, _: DuplicateDetection) -> io::Result<Option<String>> {
@@ -45,20 +45,20 @@ impl NetworkStack for ModelNetwork {
         Ok(Some("02-00-00-00-00-07".to_owned()))
     }
 
-    fn add(&self, mut address: CardAddress) -> io::Result<()> {
+    fn add(&self, mut address: NicAddress) -> io::Result<()> {
         if self.state().hidden_holder {
             address.standing = AddressStanding::Duplicate;
         }
-        self.state().picture.addresses.push(address);
+        self.state().cluster_status.addresses.push(address);
         Ok(())
     }
 
-    fn remove(&self, address: CardAddress) -> io::Result<()> {
-        self.state().picture.addresses.retain(|own| *own != address);
+    fn remove(&self, address: NicAddress) -> io::Result<()> {
+        self.state().cluster_status.addresses.retain(|own| *own != address);
         Ok(())
     }
 
-    fn announce(&self, _: CardAddress) -> io::Result<()> {
+    fn announce(&self, _: NicAddress) -> io::Result<()> {
         self.state().announcements += 1;
         Ok(())
     }
@@ -78,10 +78,14 @@ fn node(allowed: fn() -> bool) -> (ModelNetwork, ModuleAddresses<ModelNetwork>) 
     let network = ModelNetwork::default();
     for (host, prefix, has_link) in [(1, 16, true), (2, 24, false), (3, 24, true)] {
         let (index, addr) = (u32::from(host), [192, 0, 2, host].into());
-        let picture = &mut network.state().picture;
-        picture.cards.push(NetworkCard { index, name: format!("Ethernet {index}"), has_link });
+        let cluster_status = &mut network.state().cluster_status;
+        cluster_status.nics.push(NetworkInterface {
+            index,
+            name: format!("Ethernet {index}"),
+            has_link,
+        });
         let standing = AddressStanding::Usable;
-        picture.addresses.push(CardAddress { card: index, addr, prefix, standing });
+        cluster_status.addresses.push(NicAddress { nic: index, addr, prefix, standing });
     }
     let [interval, elapse] = [5, 100].map(Duration::from_secs);
     let reroute = [(vip().addr, AnnouncementRepetition { interval, elapse })].into();
@@ -96,7 +100,7 @@ fn an_address_is_set_announced_kept_and_removed() {
     addresses.add(&vip()).expect("the former holder lets go");
     assert_eq!(network.place(), Some((3, 24)), "the narrowest network with a link");
     until("announcements are repeated", || network.state().announcements > 2);
-    network.state().picture.addresses.pop();
+    network.state().cluster_status.addresses.pop();
     until("it is set again", || network.place().is_some());
     assert_eq!(addresses.remove(vip().addr), Ok(true));
     until("its keeper ends", || Arc::strong_count(&addresses.0) == 1);
@@ -117,9 +121,9 @@ fn an_address_of_another_host_is_refused() {
 #[test]
 fn nothing_is_set_after_a_removal_or_after_the_guards_deadline() {
     let (network, addresses) = node(|| true);
-    let order = addresses.order(vip().addr);
+    let command = addresses.command(vip().addr);
     assert_eq!(addresses.remove(vip().addr), Ok(false));
-    addresses.carry_out(&vip(), order, DuplicateDetection::Quick).expect_err("overtaken");
+    addresses.carry_out(&vip(), command, DuplicateDetection::Quick).expect_err("overtaken");
     assert_eq!(network.place(), None);
     let (network, addresses) = node(|| false);
     assert!(addresses.add(&vip()).expect_err("too late").contains("stood still"));

@@ -3,7 +3,7 @@
 
 use havre_core::config::pattern;
 use havre_runtime::system::probe::{
-    KillLevel,
+    KillLevel, ProbeError,
     processes::{ProcessOrigin, ProcessSearch},
 };
 use regex::bytes::Regex;
@@ -28,10 +28,10 @@ impl WindowsProcesses {
         name_regex: Option<&str>,
         arg_regex: Option<&str>,
         origin: ProcessOrigin,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ProbeError> {
         let compile = |text: &str| {
             let compiled = pattern::compile(&format!("(?i){text}"));
-            compiled.map_err(|error| format!("expression \"{text}\": {error}"))
+            compiled.map_err(|error| ProbeError::Pattern { expression: text.to_owned(), error })
         };
         let name_regex = name_regex.map(compile).transpose()?;
         let arg_regex = arg_regex.map(compile).transpose()?;
@@ -57,8 +57,9 @@ impl WindowsProcesses {
     }
 
     /// Whoever started them, but without this process.
-    fn scan(&self) -> Result<Vec<u32>, String> {
-        let all = process::list().map_err(|error| format!("list of processes: {error}"))?;
+    fn scan(&self) -> Result<Vec<u32>, ProbeError> {
+        let all =
+            process::list().map_err(|error| ProbeError::system("list of processes", error))?;
         let named = all.iter().filter(|process| self.matches_name(&process.name));
         let others = named.map(|process| process.pid).filter(|pid| *pid != std::process::id());
         Ok(others.filter(|pid| self.matches_process(*pid)).collect())
@@ -70,7 +71,7 @@ fn account_fact(pid: u32, fact: TOKEN_INFORMATION_CLASS) -> Option<usize> {
 }
 
 impl ProcessSearch for WindowsProcesses {
-    fn find(&self) -> Result<Vec<u32>, String> {
+    fn find(&self) -> Result<Vec<u32>, ProbeError> {
         let is_service = |pid| account_fact(pid, TokenSessionId) == Some(SERVICE_SESSION);
         let is_elevated = |pid| account_fact(pid, TokenElevation).is_some_and(|yes| yes != 0);
         Ok(self.origin.own(self.scan()?, is_service, is_elevated))
@@ -87,7 +88,7 @@ pub(crate) fn kill(
     name: &str,
     argregex: Option<&str>,
     level: KillLevel,
-) -> Result<Vec<(u32, String)>, String> {
+) -> Result<Vec<(u32, String)>, ProbeError> {
     let search = WindowsProcesses::new(name, None, argregex, ProcessOrigin::new(0))?;
     let opened =
         Vec::from_iter(search.scan()?.into_iter().map(|pid| (pid, ProcessHandle::open(pid))));
@@ -98,7 +99,7 @@ pub(crate) fn kill(
         let line = process.as_ref().ok().and_then(ProcessHandle::command_line);
         if level != KillLevel::Test {
             let killed = process.and_then(|process| process.kill());
-            killed.map_err(|error| format!("process {pid}: {error}"))?;
+            killed.map_err(|error| ProbeError::system(format!("process {pid}"), error))?;
         }
         done.push((pid, line.unwrap_or_else(|| name.to_owned())));
     }
@@ -126,14 +127,14 @@ mod tests {
         until("it is seen", || count(&search(&name, None)) == Finding::Count(1));
         assert_eq!(count(&search("x", Some(r"^HAVRE.*\.exe$"))), Finding::Count(1));
         assert_eq!(count(&search("havre", None)), Finding::Count(0));
-        let order = |level| kill(&format!("{name}.exe"), argregex.as_deref(), level);
-        assert_eq!(order(KillLevel::Test).expect("listed")[0].0, child.id());
+        let command = |level| kill(&format!("{name}.exe"), argregex.as_deref(), level);
+        assert_eq!(command(KillLevel::Test).expect("listed")[0].0, child.id());
         block_on(async {
             let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
             let report = move |finding| drop(tell.send(finding));
             tokio::task::spawn_local(watch(search(&name, None), report));
             assert_eq!(told.recv().await, Some(Finding::Count(1)));
-            assert_eq!(order(KillLevel::Terminate).expect("killed").len(), 1);
+            assert_eq!(command(KillLevel::Terminate).expect("killed").len(), 1);
             assert_eq!(told.recv().await, Some(Finding::Count(0)));
         });
         assert!(!child.wait().expect("it is ours").success());

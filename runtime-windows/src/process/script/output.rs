@@ -123,14 +123,14 @@ mod tests {
     use std::{io::Write, sync::mpsc::channel};
 
     use super::*;
-    use crate::testing::{PATIENCE, until};
+    use crate::testing::{WAIT_LIMIT, until};
 
     #[test]
     fn the_next_daemon_reads_on_and_a_flood_leaves_a_small_file() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (tell, told) = channel();
         let sink = ScriptLineSink::new(move |_, line| drop(tell.send(line.to_owned())));
-        let next = || told.recv_timeout(PATIENCE).expect("a line");
+        let next = || told.recv_timeout(WAIT_LIMIT).expect("a line");
         let first = OutputFiles::follow(directory.path(), sink.clone()).expect("follows");
         let mut program = first.open("start_prim").expect("opens");
         program.write_all(b"one\r\n").expect("prints");

@@ -15,7 +15,7 @@ use havre_runtime::{packages::places, system::script::launch};
 use super::*;
 use crate::{
     process::ProcessHandle,
-    testing::{PATIENCE, sleeper_line},
+    testing::{WAIT_LIMIT, sleeper_line},
 };
 
 pub(crate) struct TestModule {
@@ -69,7 +69,7 @@ pub(crate) fn sleepers(job: &Job) -> Vec<ProcessHandle> {
 
 fn call(name: ScriptName) -> ScriptCall {
     let (from, to, action) = (State::Wait, State::Alone, ScriptAction::Start);
-    ScriptCall { name, force: false, from, to, action, limit: Some(PATIENCE), services: None }
+    ScriptCall { name, force: false, from, to, action, limit: Some(WAIT_LIMIT), services: None }
 }
 
 #[test]

@@ -119,7 +119,7 @@ impl DiskAdoption<'_> {
         let compared =
             compared.and_then(|()| copy::compare(dir, &self.place.data(), &survey, self.tell));
         compared.and(disks.detach(DismountKind::Orderly))?;
-        volume.order_and_wait(VolumeRequest::Close { clean: true })?;
+        volume.send_command_and_wait(VolumeRequest::Close { clean: true })?;
         drop(volume);
         ensure!(TreeSurvey::of(dir)? == survey, "files changed meanwhile: stop the application");
         rename_durably(&draft, filled)

@@ -183,7 +183,7 @@ impl DiskAttachment {
     fn retry<T>(&self, step: impl Fn() -> Result<T>) -> Result<T> {
         let begun = Instant::now();
         loop {
-            let is_last = begun.elapsed() >= self.host.patience();
+            let is_last = begun.elapsed() >= self.host.grace_period();
             match step() {
                 Err(_) if !is_last => std::thread::sleep(PAUSE),
                 result => return result,

@@ -28,7 +28,7 @@ pub(crate) struct DiskPartition {
 /// Each call may block for as long as the initiator holds requests.
 pub(crate) trait DiskHost: Send + Sync {
     /// How long devices get to come and go.
-    fn patience(&self) -> Duration;
+    fn grace_period(&self) -> Duration;
 
     /// Also while the session has lost its connection. An error: the initiator cannot be used.
     fn is_logged_in(&self, target: &str) -> Result<bool>;

@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Windows installs a disk that it sees for the first time, which takes many seconds.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_LIMIT: Duration = Duration::from_secs(40);
 /// Enough for questions to a device, and it mounts no file system.
 const NO_ACCESS: u32 = 0;
 const FULL_ACCESS: u32 = GENERIC_READ | GENERIC_WRITE;
@@ -46,8 +46,8 @@ const FULL_ACCESS: u32 = GENERIC_READ | GENERIC_WRITE;
 pub(crate) struct NativeDisks;
 
 impl DiskHost for NativeDisks {
-    fn patience(&self) -> Duration {
-        PATIENCE
+    fn grace_period(&self) -> Duration {
+        WAIT_LIMIT
     }
 
     fn is_logged_in(&self, target: &str) -> Result<bool> {

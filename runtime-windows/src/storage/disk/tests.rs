@@ -1,8 +1,8 @@
 //! The sequences against a model of Windows, over real block volumes.
 
 mod adoption;
+mod commands;
 mod model;
-mod orders;
 
 use std::{fs, path::Path, sync::Arc};
 

@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use havre_core::effect::{Outcome, VolumeNews, VolumeRequest};
+use havre_core::effect::{Outcome, VolumeEvent, VolumeRequest};
 use havre_runtime::{
     iscsi,
     volume::{
@@ -59,7 +59,7 @@ pub(crate) struct WindowsVolume {
     /// `None` for whole disks, which their user attaches.
     mounts: Option<MountedDirectories>,
     resident: RefCell<Option<ResidentMemory>>,
-    news: UnboundedSender<VolumeNews>,
+    event: UnboundedSender<VolumeEvent>,
     /// They end with the volume, whose news must not be taken for that of a successor.
     _relays: JoinSet<()>,
 }
@@ -74,17 +74,17 @@ impl WindowsVolume {
     pub(super) fn start(
         settings: BlockSettings,
         host: Arc<dyn DiskHost>,
-        tell: impl Fn(VolumeNews) + Clone + 'static,
+        tell: impl Fn(VolumeEvent) + Clone + 'static,
     ) -> Result<Self> {
         let (target, places) = (DiskAccess::target_of(&settings), DiskPlace::all(&settings.rfs));
         let disks = Arc::new(DiskAttachment::new(host, target, &settings.notes, places));
-        let (block, its_news) = BlockVolume::start(settings)?;
-        let (news, our_news) = unbounded_channel();
+        let (block, its_event) = BlockVolume::start(settings)?;
+        let (event, our_event) = unbounded_channel();
         let mut relays = JoinSet::new();
-        for (mut source, tell) in [(its_news, tell.clone()), (our_news, tell)] {
+        for (mut source, tell) in [(its_event, tell.clone()), (our_event, tell)] {
             relays.spawn_local(async move {
-                while let Some(news) = source.recv().await {
-                    tell(news);
+                while let Some(event) = source.recv().await {
+                    tell(event);
                 }
             });
         }
@@ -93,10 +93,10 @@ impl WindowsVolume {
         let mounts = if disks.places.is_empty() {
             None
         } else {
-            let worker = MountWorker::start(Arc::clone(&disks), news.clone())?;
+            let worker = MountWorker::start(Arc::clone(&disks), event.clone())?;
             Some(MountedDirectories { disks, worker, state: Cell::new(state) })
         };
-        Ok(Self { block, mounts, resident: RefCell::new(None), news, _relays: relays })
+        Ok(Self { block, mounts, resident: RefCell::new(None), event, _relays: relays })
     }
 
     fn stay_resident(&self) {
@@ -104,21 +104,21 @@ impl WindowsVolume {
         let kept = kept.inspect_err(|error| {
             let risk = "disks may stand still when memory is short: add some";
             let text = format!("Windows does not keep the daemon in memory: {error}; {risk}");
-            let _ = self.news.send(VolumeNews::Warning(text));
+            let _ = self.event.send(VolumeEvent::Warning(text));
         });
         self.resident.replace(kept.ok());
     }
 }
 
 impl DataPath for WindowsVolume {
-    async fn order(&self, request: VolumeRequest) -> Outcome {
+    async fn command(&self, request: VolumeRequest) -> Outcome {
         if let VolumeRequest::Serve { .. } | VolumeRequest::Follow { .. } = request {
             self.stay_resident();
         }
         let closes = matches!(request, VolumeRequest::Close { .. });
         let outcome = match &self.mounts {
-            Some(mounts) => mounts.order(&self.block, request).await,
-            None => Ok(self.block.order(request).await),
+            Some(mounts) => mounts.command(&self.block, request).await,
+            None => Ok(self.block.command(request).await),
         };
         if closes {
             self.resident.take();
@@ -132,13 +132,13 @@ impl DataPath for WindowsVolume {
 }
 
 impl MountedDirectories {
-    async fn order(&self, block: &BlockVolume, request: VolumeRequest) -> Result<Outcome> {
+    async fn command(&self, block: &BlockVolume, request: VolumeRequest) -> Result<Outcome> {
         match request {
             VolumeRequest::Serve { .. } => return self.serve(block, request).await,
             VolumeRequest::Fence => return Ok(self.fence(block).await),
             VolumeRequest::Close { .. } => {
                 let detached = self.detach(block).await;
-                let outcome = block.order(request).await;
+                let outcome = block.command(request).await;
                 return detached.map(|()| outcome);
             }
             VolumeRequest::Prepare => {
@@ -153,11 +153,11 @@ impl MountedDirectories {
                 self.run(MountJob::Take).await?;
             }
             VolumeRequest::Admit { .. }
-            | VolumeRequest::Solo { .. }
+            | VolumeRequest::Standalone { .. }
             | VolumeRequest::Settle
             | VolumeRequest::Probe(_) => {}
         }
-        Ok(block.order(request).await)
+        Ok(block.command(request).await)
     }
 
     async fn serve(&self, block: &BlockVolume, request: VolumeRequest) -> Result<Outcome> {
@@ -168,7 +168,7 @@ impl MountedDirectories {
             self.disks.may_serve()?;
         }
         // Before the directories are touched: without a disk, their files stay where they are.
-        let outcome = block.order(request).await;
+        let outcome = block.command(request).await;
         if outcome == Outcome::Done {
             self.disks.may_serve()?;
             self.state.set(MountState::Attached);
@@ -182,7 +182,7 @@ impl MountedDirectories {
 
     async fn fence(&self, block: &BlockVolume) -> Outcome {
         self.disks.fenced.store(true, Ordering::SeqCst);
-        let outcome = block.order(VolumeRequest::Fence).await;
+        let outcome = block.command(VolumeRequest::Fence).await;
         if self.state.get() != MountState::Detached {
             self.state.set(MountState::Stale);
             // The `Close` that follows reports what is left.
@@ -203,19 +203,19 @@ impl MountedDirectories {
         Ok(())
     }
 
-    /// A flush waits for the secondary. If that is lost now, no `Solo` can come before this order
+    /// A flush waits for the secondary. If that is lost now, no `Standalone` can come before this order
     /// has ended, so only a fence ends the wait.
     async fn detach_orderly(&self, block: &BlockVolume) -> Result<()> {
         let mut detached = pin!(self.worker.give(MountJob::Detach(DismountKind::Orderly)));
         for _ in 0..FLUSH_PERIODS_MAX {
             let writes = iscsi::counted().writes;
-            match timeout(self.disks.host.patience(), &mut detached).await {
+            match timeout(self.disks.host.grace_period(), &mut detached).await {
                 Ok(result) => return result,
                 Err(_) if iscsi::counted().writes == writes => break,
                 Err(_) => {}
             }
         }
-        block.order(VolumeRequest::Fence).await;
+        block.command(VolumeRequest::Fence).await;
         match timeout(JOB_LIMIT, detached).await {
             Ok(result) => result,
             Err(_) => bail!("Windows does not dismount the disks: restart the machine"),

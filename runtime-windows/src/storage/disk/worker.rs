@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use havre_core::effect::VolumeNews;
+use havre_core::effect::VolumeEvent;
 use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
 use super::attachment::{DiskAttachment, DismountKind};
@@ -37,13 +37,13 @@ pub(super) struct MountWorker(Sender<MountOrder>);
 impl MountWorker {
     pub(super) fn start(
         disks: Arc<DiskAttachment>,
-        news: UnboundedSender<VolumeNews>,
+        event: UnboundedSender<VolumeEvent>,
     ) -> io::Result<Self> {
-        let (sender, orders) = channel();
-        let thread = MountThread { disks, news, misses: None };
+        let (sender, commands) = channel();
+        let thread = MountThread { disks, event, misses: None };
         std::thread::Builder::new()
             .name("havre-mount".into())
-            .spawn(move || thread.run(&orders))?;
+            .spawn(move || thread.run(&commands))?;
         Ok(Self(sender))
     }
 
@@ -58,15 +58,15 @@ impl MountWorker {
 
 struct MountThread {
     disks: Arc<DiskAttachment>,
-    news: UnboundedSender<VolumeNews>,
+    event: UnboundedSender<VolumeEvent>,
     /// How often in a row a disk was not found; `None`: none should be mounted.
     misses: Option<u32>,
 }
 
 impl MountThread {
-    fn run(mut self, orders: &Receiver<MountOrder>) {
+    fn run(mut self, commands: &Receiver<MountOrder>) {
         loop {
-            match orders.recv_timeout(self.misses.map_or(Duration::MAX, |_| WATCH_PERIOD)) {
+            match commands.recv_timeout(self.misses.map_or(Duration::MAX, |_| WATCH_PERIOD)) {
                 Ok((job, answer)) => drop(answer.send(self.work(job))),
                 Err(RecvTimeoutError::Timeout) => self.watch(),
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -75,7 +75,7 @@ impl MountThread {
     }
 
     fn work(&mut self, job: MountJob) -> Result<()> {
-        let warn = |text| drop(self.news.send(VolumeNews::Warning(text)));
+        let warn = |text| drop(self.event.send(VolumeEvent::Warning(text)));
         match job {
             MountJob::Look => self.disks.look(),
             MountJob::Take => {
@@ -101,7 +101,7 @@ impl MountThread {
         if let (Some(place), Some(MISSES_MAX)) = (gone, self.misses) {
             let dir = place.dir.display();
             let error = format!("Windows has lost the disk of {dir}: is its drive full?");
-            let _ = self.news.send(VolumeNews::Failed { error });
+            let _ = self.event.send(VolumeEvent::Failed { error });
         }
     }
 }

@@ -44,7 +44,7 @@ impl AdminClient {
     }
 
     /// Reads or changes the loop guard; `by` says who counts a detection (`None`: the caller).
-    pub async fn loop_guard(
+    pub async fn restart_limit(
         &self,
         module: &str,
         verb: LoopCommand,

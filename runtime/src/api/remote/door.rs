@@ -64,7 +64,7 @@ struct ListenerState {
     room: Semaphore,
     refusals: Mutex<FailedConnections>,
     /// Wakes [`MemberListener::attend`] after a refusal, so that it is reported.
-    news: Notify,
+    event: Notify,
 }
 
 /// Accepts connections, and closes some when there are too many.
@@ -76,8 +76,8 @@ pub(super) struct MemberListener {
 
 impl MemberListener {
     pub(super) fn new(security: StreamSecurity, router: Router) -> Self {
-        let (room, news) = (Semaphore::new(REQUESTS_MAX), Notify::new());
-        let house = ListenerState { security, router, room, refusals: Mutex::default(), news };
+        let (room, event) = (Semaphore::new(REQUESTS_MAX), Notify::new());
+        let house = ListenerState { security, router, room, refusals: Mutex::default(), event };
         Self { house: Arc::new(house), guests: Vec::new(), opened: time::Instant::now() }
     }
 
@@ -94,7 +94,7 @@ impl MemberListener {
                     // would otherwise be closed before anything it sent was read.
                     tokio::task::yield_now().await;
                 }
-                () = self.house.news.notified() => {}
+                () = self.house.event.notified() => {}
                 () = time::sleep_until(due.unwrap_or(self.opened)), if due.is_some() => {}
             }
             let now = Instant::ZERO + self.opened.elapsed();
@@ -139,7 +139,7 @@ impl ListenerState {
 
     fn refuse(&self, from: IpAddr, why: impl std::fmt::Display) {
         self.refusals().count(from, why);
-        self.news.notify_one();
+        self.event.notify_one();
     }
 
     /// One connection carries one request.

@@ -65,7 +65,7 @@ async fn ask(
     request: (Method, &str),
     body: &'static str,
 ) -> Result<(StatusCode, String), RemoteError> {
-    let answer = neighbours.ask(node, request, (None, Bytes::from(body))).await?;
+    let answer = neighbours.ask(node, request.0, request.1, None, Bytes::from(body)).await?;
     Ok((answer.status, String::from_utf8(answer.body.to_vec()).expect("words")))
 }
 

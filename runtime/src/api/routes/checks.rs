@@ -20,8 +20,9 @@ use axum::{
 };
 use havre_core::{
     checks_record::{LoopStatus, MaintenanceSwitch},
-    effect::{Answer, Command, LoopGuardOrder},
+    effect::{Answer, Command, RestartLimitCommand},
     resource::{ResourceName, ResourceState},
+    status::{Refusal, RefusalCode},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -57,12 +58,12 @@ impl LoopCommand {
 ///
 /// # Errors
 /// It is empty or too long, or has other characters than letters, digits and `_-.:@`.
-pub fn plain_word(word: &str) -> Result<String, String> {
+pub fn plain_word(word: &str) -> Result<String, Refusal> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-.:@".contains(c);
     if word.is_empty() || word.len() > WORD_BYTES_MAX || !word.chars().all(plain) {
-        return Err(format!(
-            "{word:?} is no name: write 1 to {WORD_BYTES_MAX} letters, digits and _-.:@"
-        ));
+        let text =
+            format!("{word:?} is no name: write 1 to {WORD_BYTES_MAX} letters, digits and _-.:@");
+        return Err(Refusal::new(RefusalCode::InvalidRequest, text));
     }
     Ok(word.to_owned())
 }
@@ -72,12 +73,12 @@ pub(super) fn routes() -> Router<Arc<Api>> {
         .route("/api/v1/modules/{name}/resource", post(set_resource))
         .route("/api/v1/modules/{name}/switch", post(switch))
         .route("/api/v1/modules/{name}/class", post(class))
-        .route("/api/v1/modules/{name}/loop", post(loop_guard))
+        .route("/api/v1/modules/{name}/loop", post(restart_limit))
 }
 
 /// [`plain_word`] for a name that came with a request.
 pub(super) fn checked(word: &str) -> Result<String, RefusedRequest> {
-    plain_word(word).map_err(|reason| RefusedRequest(StatusCode::BAD_REQUEST, reason))
+    plain_word(word).map_err(|refusal| RefusedRequest { status: StatusCode::BAD_REQUEST, refusal })
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -187,7 +188,7 @@ pub struct LoopQuery {
     by: Option<String>,
 }
 
-async fn loop_guard(
+async fn restart_limit(
     State(api): State<Arc<Api>>,
     Segments(name): Segments<String>,
     Query(query): Query<LoopQuery>,
@@ -196,18 +197,18 @@ async fn loop_guard(
     let by = query.by.as_deref().map_or_else(|| Ok(caller.0.clone()), checked)?;
     let text = format!("{} -m {name} -i {by}", query.verb.word());
     let verb = match query.verb {
-        LoopCommand::IncLoop => LoopGuardOrder::Increment { by },
-        LoopCommand::ResetLoop => LoopGuardOrder::Reset,
-        LoopCommand::CheckLoop => LoopGuardOrder::Check,
+        LoopCommand::IncLoop => RestartLimitCommand::Increment { by },
+        LoopCommand::ResetLoop => RestartLimitCommand::Reset,
+        LoopCommand::CheckLoop => RestartLimitCommand::Check,
     };
     let done = async {
         let module = module_named(&api, &name).await?;
         match api.inbox.ask(Command::Loop { module, verb }).await? {
             Answer::Loop(status) => Ok(Json(status)),
-            Answer::Refused(reason) => Err(RefusedRequest(StatusCode::CONFLICT, reason)),
+            Answer::Refused(refusal) => Err(refusal.into()),
             _ => {
                 let text = "the node did not tell the state of its loop guard".to_owned();
-                Err(RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, text))
+                Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, text))
             }
         }
     };

@@ -14,7 +14,7 @@ use axum::{
     http::StatusCode,
     routing::{get, post},
 };
-use havre_core::{effect::VolumeNews, status::ModuleStatus};
+use havre_core::{effect::VolumeEvent, status::ModuleStatus};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -31,7 +31,7 @@ pub(super) fn routes() -> Router<Arc<Api>> {
 async fn status_of(api: &Api, name: &str) -> Result<ModuleStatus, RefusedRequest> {
     let id = module_named(api, name).await?;
     let found = api.inbox.status().await?.modules.into_iter().find(|one| one.module == id);
-    found.ok_or_else(|| RefusedRequest(StatusCode::NOT_FOUND, format!("{name} was removed")))
+    found.ok_or_else(|| RefusedRequest::new(StatusCode::NOT_FOUND, format!("{name} was removed")))
 }
 
 /// Works on the records on a blocking thread, so that a slow disk does not hold up the agent.
@@ -44,7 +44,7 @@ async fn with_records<T: Send + 'static>(
     tokio::task::spawn_blocking(move || work(records))
         .await
         .unwrap_or_else(|error| Err(error.into()))
-        .map_err(|error| RefusedRequest(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+        .map_err(|error| RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
 
 async fn report(
@@ -61,7 +61,7 @@ async fn acknowledge(
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<u64>, RefusedRequest> {
     let module = status_of(&api, &name).await?;
-    let mut seen = module.kept_aside.clone();
+    let mut seen = module.quarantined_folders.clone();
     let done = with_records(&api, &module, move |records| {
         // A module that has not started since the daemon did has no folders in its status.
         if seen.is_empty() {
@@ -72,7 +72,7 @@ async fn acknowledge(
     let done = done.await;
     note_command(&api, &caller, &format!("quarantine acknowledge -m {name}"), done.as_ref().err());
     let (count, left) = done?;
-    api.inbox.volume_news(module.module, VolumeNews::KeptAside(left));
+    api.inbox.volume_event(module.module, VolumeEvent::QuarantinedFiles(left));
     Ok(Json(count))
 }
 
@@ -102,7 +102,7 @@ async fn confirm(
             "no resync of {name} waits for a confirmation on this node: give the command on the \
              secondary, or add -H with its name"
         );
-        RefusedRequest(StatusCode::CONFLICT, text)
+        RefusedRequest::new(StatusCode::CONFLICT, text)
     };
     let done = given.await.and_then(|given| given.ok_or_else(nothing_asked));
     let command =

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path, rc::Rc, time::Duration};
 
 use havre_core::{
     checks_record::{LoopStatus, MaintenanceSwitch},
-    effect::{Effect, LoopGuardOrder, ModuleOrder, NodeInput},
+    effect::{Effect, ModuleCommand, NodeInput, RestartLimitCommand},
     machine::{Machine, Out},
     resource::{ResourceName, ResourceState, ResourceStatus},
     status::{DrainState, FarmStatus},
@@ -33,21 +33,25 @@ impl Machine for Toy {
         let NodeInput::Asked { request, command } = input else { return };
         let answer = match command {
             Command::Status => Answer::Status(status_of(&["db"])),
-            Command::Module { order: ModuleOrder::Stop, .. } => Answer::Accepted,
-            Command::Explain { .. } => Answer::Refused("no farm".to_owned()),
-            Command::ModuleBy { order: ModuleOrder::Restart, .. } => Answer::Accepted,
+            Command::Module { command: ModuleCommand::Stop, .. } => Answer::Accepted,
+            Command::Explain { .. } => Answer::refused(RefusalCode::Conflict, "no farm".to_owned()),
+            Command::ModuleBy { command: ModuleCommand::Restart, .. } => Answer::Accepted,
             Command::SetResource { state: ResourceState::Up | ResourceState::Down, .. } => {
                 Answer::Accepted
             }
             Command::Switch { switch: MaintenanceSwitch::Errd, on: false, .. } => Answer::Accepted,
-            Command::Loop { verb: LoopGuardOrder::Increment { by }, .. } if by == "handler" => {
+            Command::Loop { verb: RestartLimitCommand::Increment { by }, .. }
+                if by == "handler" =>
+            {
                 Answer::Loop(LoopStatus { count: 4, max: 3, reached: true, ..Default::default() })
             }
-            Command::Loop { verb: LoopGuardOrder::Check, .. } => {
+            Command::Loop { verb: RestartLimitCommand::Check, .. } => {
                 Answer::Loop(LoopStatus::default())
             }
-            Command::Module { order, .. } => Answer::Refused(format!("{order:?}: not now")),
-            other => Answer::Refused(format!("{other:?}: unknown")),
+            Command::Module { command: module_command, .. } => {
+                Answer::refused(RefusalCode::Conflict, format!("{module_command:?}: not now"))
+            }
+            other => Answer::refused(RefusalCode::Conflict, format!("{other:?}: unknown")),
         };
         out.push(Effect::Answer { request, answer });
     }
@@ -138,12 +142,12 @@ fn the_client_reads_the_state_of_the_node() {
 #[test]
 fn orders_are_accepted_or_refused_with_the_nodes_reason() {
     with_api(async |client, _| {
-        client.give("db", ModuleOrder::Stop, None).await.expect("accepted");
-        let prim = ModuleOrder::Prim { full_resync: true, force: true };
+        client.give("db", ModuleCommand::Stop, None).await.expect("accepted");
+        let prim = ModuleCommand::Prim { full_resync: true, force: true };
         let refused = client.give("db", prim, None).await.expect_err("refused");
         let expected = "Prim { full_resync: true, force: true }: not now";
         assert_eq!(refused.to_string(), expected);
-        let unknown = client.give("web", ModuleOrder::Stop, None).await.expect_err("unknown");
+        let unknown = client.give("web", ModuleCommand::Stop, None).await.expect_err("unknown");
         assert!(unknown.to_string().contains("configured: db"), "{unknown}");
         let unknown =
             client.request(Method::POST, "/api/v1/modules/db/dance").await.expect_err("unknown");
@@ -215,8 +219,8 @@ fn the_socket_is_for_its_owner_only() {
 #[test]
 fn orders_are_noted_with_who_gave_them_and_what_became_of_them() {
     with_api(async |client, _| {
-        client.give("db", ModuleOrder::Stop, None).await.expect("accepted");
-        let prim = ModuleOrder::Prim { full_resync: true, force: false };
+        client.give("db", ModuleCommand::Stop, None).await.expect("accepted");
+        let prim = ModuleCommand::Prim { full_resync: true, force: false };
         client.give("db", prim, None).await.expect_err("refused");
         let texts = noted(&client, 2).await;
         assert_eq!(texts[0], "stop -m db | root | accepted");
@@ -227,13 +231,15 @@ fn orders_are_noted_with_who_gave_them_and_what_became_of_them() {
 #[test]
 fn an_order_in_the_name_of_a_detector_is_one_and_is_noted_with_it() {
     with_api(async |client, _| {
-        client.give("db", ModuleOrder::Restart, Some("handler")).await.expect("accepted");
+        client.give("db", ModuleCommand::Restart, Some("handler")).await.expect("accepted");
         let refused =
-            client.give("db", ModuleOrder::Stop, Some("handler")).await.expect_err("refused");
+            client.give("db", ModuleCommand::Stop, Some("handler")).await.expect_err("refused");
         let expected = "ModuleBy { module: ModuleId(1), order: Stop, detector: \"handler\" }";
         assert!(refused.to_string().starts_with(expected), "{refused}");
-        let refused =
-            client.give("db", ModuleOrder::Restart, Some("two\nlines")).await.expect_err("refused");
+        let refused = client
+            .give("db", ModuleCommand::Restart, Some("two\nlines"))
+            .await
+            .expect_err("refused");
         assert!(refused.to_string().contains("is no name"), "{refused}");
         let texts = noted(&client, 2).await;
         assert_eq!(texts[0], "restart -m db -i handler | root | accepted");
@@ -283,13 +289,14 @@ fn switches_and_classes_are_turned_and_noted() {
 #[test]
 fn the_loop_guard_tells_its_state_and_a_look_at_it_is_not_noted() {
     with_api(async |client, _| {
-        let looked = client.loop_guard("db", LoopCommand::CheckLoop, None).await.expect("answers");
+        let looked =
+            client.restart_limit("db", LoopCommand::CheckLoop, None).await.expect("answers");
         assert_eq!(looked, LoopStatus::default());
         let word = LoopCommand::IncLoop;
-        let counted = client.loop_guard("db", word, Some("handler")).await.expect("answers");
+        let counted = client.restart_limit("db", word, Some("handler")).await.expect("answers");
         assert!((counted.count, counted.max) == (4, 3) && counted.reached, "{counted:?}");
         let word = LoopCommand::ResetLoop;
-        let refused = client.loop_guard("db", word, None).await.expect_err("refused");
+        let refused = client.restart_limit("db", word, None).await.expect_err("refused");
         assert!(refused.to_string().contains("verb: Reset"), "{refused}");
         let texts = noted(&client, 2).await;
         assert_eq!(texts[0], "incloop -m db -i handler | root | accepted");

@@ -19,11 +19,11 @@ use serde::Deserialize;
 use super::{Api, Caller, RefusedRequest, module_named, note_command};
 use crate::volume::{
     block::BlockSettings,
-    verification::{VerificationReport, VerifyOrder, give_order, report_of},
+    verification::{VerificationReport, VerifyCommand, give_command, report_of},
 };
 
 pub(super) fn routes() -> Router<Arc<Api>> {
-    Router::new().route("/api/v1/modules/{name}/verification", get(report).post(order))
+    Router::new().route("/api/v1/modules/{name}/verification", get(report).post(command))
 }
 
 async fn report(
@@ -37,26 +37,30 @@ async fn report(
             "{name} replicates no data on this node now: the copies can be compared only while one \
              node is PRIM and the other SECOND"
         );
-        RefusedRequest(StatusCode::CONFLICT, text)
+        RefusedRequest::new(StatusCode::CONFLICT, text)
     })
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct VerificationQuery {
-    order: VerifyOrder,
+    #[serde(rename = "order")]
+    command: VerifyCommand,
 }
 
-async fn order(
+async fn command(
     State(api): State<Arc<Api>>,
     Segments(name): Segments<String>,
-    Query(VerificationQuery { order }): Query<VerificationQuery>,
+    Query(VerificationQuery { command }): Query<VerificationQuery>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<()>, RefusedRequest> {
     module_named(&api, &name).await?;
-    let done = give_order(&BlockSettings::notes_of(&api.state_dir, &name), order).await;
-    let done = done.map_err(|reason| RefusedRequest(StatusCode::CONFLICT, reason));
-    let option =
-        if order == VerifyOrder::Start { String::new() } else { format!(" --{}", order.word()) };
+    let done = give_command(&BlockSettings::notes_of(&api.state_dir, &name), command).await;
+    let done = done.map_err(RefusedRequest::from);
+    let option = if command == VerifyCommand::Start {
+        String::new()
+    } else {
+        format!(" --{}", command.word())
+    };
     note_command(&api, &caller, &format!("verify -m {name}{option}"), done.as_ref().err());
     done.map(Json)
 }

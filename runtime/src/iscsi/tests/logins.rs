@@ -106,22 +106,23 @@ fn a_full_target_takes_an_initiator_back_but_no_other() {
 #[test]
 fn strangers_give_way_and_gain_no_time_by_dripping() {
     let (mut rig, session) = Rig::with_session();
-    let strangers: Vec<_> = (1..CONNECTIONS_MAX).map(|_| rig.open()).collect();
+    let outsiders: Vec<_> = (1..CONNECTIONS_MAX).map(|_| rig.open()).collect();
     assert_eq!(rig.target.crowded_until(), Some(rig.now + GRACE));
-    rig.wait(PATIENCE / 2);
+    rig.wait(WAIT_LIMIT / 2);
     rig.session(2, "");
-    assert!(!rig.target.is_open(strangers[0]));
-    rig.feed(strangers[1], &[0x43]);
-    rig.wait(PATIENCE / 2);
-    assert!(rig.target.is_open(session) && !strangers.iter().any(|id| rig.target.is_open(*id)));
+    assert!(!rig.target.is_open(outsiders[0]));
+    rig.feed(outsiders[1], &[0x43]);
+    rig.wait(WAIT_LIMIT / 2);
+    assert!(rig.target.is_open(session) && !outsiders.iter().any(|id| rig.target.is_open(*id)));
     assert_eq!(rig.target.deadline(), None);
 }
 
 #[test]
 fn each_trouble_is_logged_once_a_minute() {
     let mut log = TroubleLog::new("t");
-    let troubles = [IscsiTrouble::Stranger, IscsiTrouble::Stranger, IscsiTrouble::CutOff];
-    assert_eq!(troubles.map(|trouble| log.is_news(trouble)), [true, false, true]);
+    let troubles =
+        [IscsiTrouble::OutOfBandWriter, IscsiTrouble::OutOfBandWriter, IscsiTrouble::CutOff];
+    assert_eq!(troubles.map(|trouble| log.is_new(trouble)), [true, false, true]);
     log.now += Duration::from_secs(60);
-    assert!(log.is_news(IscsiTrouble::Stranger));
+    assert!(log.is_new(IscsiTrouble::OutOfBandWriter));
 }

@@ -70,7 +70,7 @@ fn a_session_waits_for_the_buffers_of_another_however_slow_the_disk() {
     let other = rig.session(2, "");
     (0..REQUESTS_MAX).for_each(|block| rig.send(busy, write(block, 1), BLOCK));
     rig.send(other, read(0, 1), &[]);
-    rig.wait(PATIENCE * 2);
+    rig.wait(WAIT_LIMIT * 2);
     assert_eq!(rig.settle(busy).len(), REQUESTS_MAX);
     assert_eq!(rig.settle(other)[0].1, BLOCK);
 }
@@ -92,9 +92,9 @@ fn an_initiator_that_stops_halfway_loses_its_session_and_writes_nothing() {
     rig.feed(half, &bytes_of(write(0, 1).with(field::CMD_SN, FIRST_CMD_SN), BLOCK)[..2000]);
     rig.ask(mute, write(0, 2), BLOCK);
     rig.send(deaf, PduHeader::new(opcode::NOP_OUT, flag::FINAL), &[]);
-    rig.wait(PATIENCE / 2);
+    rig.wait(WAIT_LIMIT / 2);
     assert_eq!(stopped.map(|id| rig.target.is_open(id)), [true; 3]);
-    rig.wait(PATIENCE / 2);
+    rig.wait(WAIT_LIMIT / 2);
     assert_eq!(stopped.map(|id| rig.target.is_open(id)), [false; 3]);
     (0..REQUESTS_MAX).for_each(|block| _ = rig.ask(idle, write(block, 1), &[]));
     assert_eq!(rig.disks.done, []);

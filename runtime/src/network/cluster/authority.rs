@@ -4,6 +4,7 @@
 //! battery is empty must still replicate, and short-lived ones would stop clusters that nobody
 //! looks after. Another set of members is a new cluster, made by another `havre cluster init`.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use havre_core::ids::ClusterId;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -11,7 +12,6 @@ use rcgen::{
 };
 use thiserror::Error;
 
-use super::hex;
 use crate::network::redacted::Redacted;
 
 /// Years for which certificates are valid.
@@ -27,7 +27,7 @@ pub struct CertificateError(#[from] rcgen::Error);
 /// Signs the certificates of a cluster's members. Exists only while the cluster is made: its
 /// private key is never stored.
 #[derive(Debug)]
-pub struct Authority {
+pub struct ClusterCa {
     certificate: String,
     params: CertificateParams,
     key: Redacted<KeyPair>,
@@ -43,7 +43,7 @@ pub struct NodeCertificate {
     pub key_pem: Redacted<String>,
 }
 
-impl Authority {
+impl ClusterCa {
     /// Makes the authority of a new cluster in the given year.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ fn named(name: &str) -> DistinguishedName {
 fn authority_name(cluster: ClusterId, public_key: &[u8]) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&cluster.0.to_be_bytes()).update(public_key);
-    format!("Havre {}", hex::of(&hasher.finalize().as_bytes()[..8]))
+    format!("Havre {}", HEXLOWER_PERMISSIVE.encode(&hasher.finalize().as_bytes()[..8]))
 }
 
 /// The name of a node as certificates carry it: itself if it is a plain host name, otherwise its
@@ -110,7 +110,7 @@ pub fn host_name(node: &str) -> String {
     if is_plain {
         return node.to_owned();
     }
-    let digits = hex::of(node.as_bytes());
+    let digits = HEXLOWER_PERMISSIVE.encode(node.as_bytes());
     let labels: Vec<String> = digits
         .as_bytes()
         .chunks(60)
@@ -121,7 +121,5 @@ pub fn host_name(node: &str) -> String {
 
 /// The year of a time in milliseconds since 1970; at least `YEAR_MIN`, whatever the clock shows.
 pub fn year_of(now_ms: u64) -> i32 {
-    let days = i64::try_from(now_ms / 86_400_000).unwrap_or(0);
-    let (year, _, _) = crate::events::time::civil_of_days(days);
-    i32::try_from(year).unwrap_or(YEAR_MIN).clamp(YEAR_MIN, 9_000)
+    crate::events::time::utc(now_ms / 1_000).year().clamp(YEAR_MIN, 9_000)
 }

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use havre_core::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{change::EarlierKeys, hex};
+use super::change::EarlierKeys;
 use crate::network::{redacted::Redacted, seal::ClusterKey};
 
 /// Stands in the witness's bundle where others have the node's name.
@@ -88,16 +89,16 @@ impl Bundle {
     pub fn text(&self) -> Redacted<String> {
         let text = BundleText {
             havre_bundle: FORMAT,
-            cluster: hex::of_u64(self.cluster.0),
+            cluster: format!("{:016x}", self.cluster.0),
             name: self.name.clone(),
-            key: hex::of(self.key.expose()),
+            key: HEXLOWER_PERMISSIVE.encode(self.key.expose()),
             authority: self.authority.clone(),
             certificate: self.certificate.clone(),
             private_key: self.private_key.expose().clone(),
             run_floor: self.run_floor,
             cluster_xml: self.cluster_xml.clone(),
             earlier: self.earlier.as_deref().map(|earlier| EarlierText {
-                key: hex::of(earlier.key.expose()),
+                key: HEXLOWER_PERMISSIVE.encode(earlier.key.expose()),
                 authority: earlier.authority.clone(),
                 certificate: earlier.certificate.clone(),
                 private_key: earlier.private_key.expose().clone(),
@@ -116,10 +117,10 @@ impl Bundle {
         if text.havre_bundle != FORMAT {
             return Err(BundleError::Format { path: path.to_owned(), found: text.havre_bundle });
         }
-        let cluster = hex::to(&text.cluster).ok_or_else(|| damaged("cluster".to_owned()))?;
-        let key = hex::to(&text.key).ok_or_else(|| damaged("key".to_owned()))?;
+        let cluster = from_hex(&text.cluster).ok_or_else(|| damaged("cluster".to_owned()))?;
+        let key = from_hex(&text.key).ok_or_else(|| damaged("key".to_owned()))?;
         let read = |text: EarlierText| {
-            let key = hex::to(&text.key).ok_or_else(|| damaged("earlier key".to_owned()))?;
+            let key = from_hex(&text.key).ok_or_else(|| damaged("earlier key".to_owned()))?;
             Ok(Box::new(EarlierKeys {
                 key: Redacted::new(key),
                 authority: text.authority,
@@ -147,4 +148,9 @@ impl Bundle {
         let name: String = self.name.chars().map(|c| if safe(c) { c } else { '_' }).collect();
         format!("havre-{name}.bundle")
     }
+}
+
+/// Decodes exactly `N` bytes.
+fn from_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
+    HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok()
 }

@@ -2,7 +2,7 @@
 
 use havre_core::{
     ids::ModuleId,
-    wire::message::{ClaimVerdict, Message},
+    wire::message::{ClaimDecision, Message},
 };
 
 use super::*;
@@ -51,7 +51,7 @@ fn members_understand_each_others_datagrams() {
         .collect();
     members.push(sealer(&cluster.own));
     let message =
-        Message::ClaimReply { module: ModuleId(1), nonce: 1, verdict: ClaimVerdict::Granted };
+        Message::ClaimReply { module: ModuleId(1), nonce: 1, verdict: ClaimDecision::Granted };
     for from in 0..members.len() {
         for to in 0..members.len() {
             if from == to {
@@ -173,7 +173,7 @@ impl Site {
 }
 
 fn word() -> Message {
-    let (module, verdict) = (ModuleId(1), ClaimVerdict::Granted);
+    let (module, verdict) = (ModuleId(1), ClaimDecision::Granted);
     Message::ClaimReply { module, nonce: 1, verdict }
 }
 
@@ -254,7 +254,7 @@ fn a_slow_disk_holds_up_nobody_who_asks_whether_keys_change() {
 #[test]
 fn certificates_do_not_tell_the_clusters_number() {
     let made = new_cluster().own;
-    let number = hex::of_u64(made.cluster().0);
+    let number = format!("{:016x}", made.cluster().0);
     for pem in [&made.bundle().authority, &made.bundle().certificate] {
         let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).expect("PEM");
         let text = String::from_utf8_lossy(&pem.contents).into_owned();

@@ -12,7 +12,7 @@ use std::{
 
 use havre_core::{
     ids::NodeId,
-    membership::runs::{MemberRuns, RunSighting, RunVerdict},
+    membership::runs::{MemberRuns, RunAdmission, RunSighting},
     time::Instant,
     wire::{frame::DatagramHeader, message::Message},
 };
@@ -39,6 +39,18 @@ const WITNESS_RUN_MAX: u64 = 1 << 62;
 pub(crate) trait MemberDirectory {
     fn is_configured(&self, node: NodeId, address: IpAddr) -> bool;
     fn name_of(&self, node: NodeId) -> String;
+}
+
+/// What is needed to seal a notice and send it.
+pub(crate) struct NoticeSender<'a, N> {
+    pub(crate) sealer: &'a Sealer,
+    pub(crate) net: &'a N,
+}
+
+/// One run of the daemon on one member.
+pub(crate) struct MemberRun {
+    pub(crate) member: NodeId,
+    pub(crate) run: u64,
 }
 
 impl MemberDirectory for Peers {
@@ -91,7 +103,8 @@ impl RunGate {
         &mut self,
         now: Instant,
         sealer: &mut Sealer,
-        (net, directory): (&impl Net, &impl MemberDirectory),
+        net: &impl Net,
+        directory: &impl MemberDirectory,
         datagram: &Datagram,
     ) -> Result<GateOutcome, Rejected> {
         if notice::cluster_of(&datagram.bytes).is_some() {
@@ -105,21 +118,29 @@ impl RunGate {
         let sighting = RunSighting { run, counter, address, is_configured };
         let (notice, outcome) = match self.judge(now, sealer, sighting, authentic) {
             Ok(admitted) => return admitted,
-            Err(RunVerdict::Believed | RunVerdict::Undecided) => return Ok(GateOutcome::Handled),
-            Err(RunVerdict::Elsewhere) => return Err(Rejected::Elsewhere),
-            Err(RunVerdict::Repeated { highest }) => {
+            Err(RunAdmission::Believed | RunAdmission::Undecided) => {
+                return Ok(GateOutcome::Handled);
+            }
+            Err(RunAdmission::Elsewhere) => return Err(Rejected::Elsewhere),
+            Err(RunAdmission::Repeated { highest }) => {
                 (RunNotice::Repeated { highest }, Err(Rejected::Replayed))
             }
-            Err(RunVerdict::Renumber { above }) => {
+            Err(RunAdmission::Renumber { above }) => {
                 (RunNotice::Renumber { above }, Err(Rejected::OldRun))
             }
-            Err(RunVerdict::Duplicate { holder, is_outranked }) => {
+            Err(RunAdmission::Duplicate { holder, is_outranked }) => {
                 let addresses = RivalAddresses { holder, duplicate: address };
                 self.note_duplicate(now, directory, from, addresses);
                 (RunNotice::Duplicate { addresses, is_outranked }, Ok(GateOutcome::Handled))
             }
         };
-        self.answer(now, (sealer, net), datagram, (from, run), notice);
+        self.answer(
+            now,
+            NoticeSender { sealer, net },
+            datagram,
+            MemberRun { member: from, run },
+            notice,
+        );
         outcome
     }
 
@@ -130,7 +151,7 @@ impl RunGate {
         sealer: &mut Sealer,
         sighting: RunSighting,
         datagram: AuthenticDatagram,
-    ) -> Result<Result<GateOutcome, Rejected>, RunVerdict> {
+    ) -> Result<Result<GateOutcome, Rejected>, RunAdmission> {
         let from = datagram.header.from;
         let runs = self.members.entry(from).or_default();
         let session = sealer.heard.get(&from).filter(|session| session.run == sighting.run);
@@ -140,10 +161,10 @@ impl RunGate {
             if session.recent.contains(&datagram.tag) {
                 return Ok(Err(Rejected::Replayed));
             }
-            return Err(RunVerdict::Repeated { highest: session.window.highest() });
+            return Err(RunAdmission::Repeated { highest: session.window.highest() });
         }
         match runs.judge(now, sighting) {
-            RunVerdict::Believed => Ok(sealer
+            RunAdmission::Believed => Ok(sealer
                 .accept(datagram)
                 .map(|(from, message)| GateOutcome::Message { from, message, is_new_run })),
             refusal => Err(refusal),
@@ -154,9 +175,9 @@ impl RunGate {
     pub(crate) fn answer(
         &mut self,
         now: Instant,
-        (sealer, net): (&Sealer, &impl Net),
+        NoticeSender { sealer, net }: NoticeSender<'_, impl Net>,
         datagram: &Datagram,
-        (member, run): (NodeId, u64),
+        MemberRun { member, run }: MemberRun,
         notice: RunNotice,
     ) {
         let kind = discriminant(&notice);

@@ -2,7 +2,7 @@
 
 use havre_core::{
     ids::ModuleId,
-    wire::message::{ClaimVerdict, WitnessReply, WitnessVerdict},
+    wire::message::{ClaimDecision, WitnessAnswer, WitnessReply},
 };
 use proptest::prelude::*;
 
@@ -19,7 +19,7 @@ fn node(number: u16, run: u64) -> Sealer {
 }
 
 fn message(nonce: u64) -> Message {
-    Message::ClaimReply { module: ModuleId(1), nonce, verdict: ClaimVerdict::Granted }
+    Message::ClaimReply { module: ModuleId(1), nonce, verdict: ClaimDecision::Granted }
 }
 
 fn sealed(sender: &mut Sealer, nonce: u64) -> Vec<u8> {
@@ -61,8 +61,8 @@ fn another_cluster_a_wrong_key_and_a_wrong_receiver_are_told_apart() {
     let other = MemberIdentity::of_node(ClusterId(8), NodeId(0), &key(1));
     let datagram = sealed(&mut Sealer::new(other, 1), 1);
     assert_eq!(b.open(&datagram), Err(Rejected::OtherCluster));
-    let stranger = MemberIdentity::of_node(CLUSTER, NodeId(0), &key(2));
-    assert_eq!(b.open(&sealed(&mut Sealer::new(stranger, 1), 1)), Err(Rejected::Seal));
+    let outsider = MemberIdentity::of_node(CLUSTER, NodeId(0), &key(2));
+    assert_eq!(b.open(&sealed(&mut Sealer::new(outsider, 1), 1)), Err(Rejected::Seal));
     let elsewhere = node(0, 1).seal(NodeId(2), &message(1)).expect("small");
     assert_eq!(b.open(&elsewhere), Err(Rejected::Misaddressed));
     let reflected = b.seal(NodeId(0), &message(1)).expect("small");
@@ -73,7 +73,7 @@ fn another_cluster_a_wrong_key_and_a_wrong_receiver_are_told_apart() {
 fn the_witness_speaks_with_nodes_but_cannot_speak_for_them() {
     let reply = WitnessReply {
         nonce: 1,
-        verdict: WitnessVerdict::RefusedHeld { holder: NodeId(1), remaining_ms: 5 },
+        verdict: WitnessAnswer::RefusedHeld { holder: NodeId(1), remaining_ms: 5 },
     };
     let reply = Message::WitnessReply { module: ModuleId(1), reply };
     let identity = MemberIdentity::of_witness(CLUSTER, witness_key(&key(1)));

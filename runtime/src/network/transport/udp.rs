@@ -46,7 +46,7 @@ const NAMES_LIMIT: Duration = Duration::from_secs(1);
 /// delay the first heartbeats after a restart.
 const REMEMBERED_LIMIT: Duration = Duration::from_millis(50);
 /// How long a problem must last before it is reported: at boot, many end by themselves.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
 /// Errors of one socket skipped per call, so that a failing one cannot hold the loop.
 const SOCKET_ERRORS_MAX: usize = 16;
 
@@ -245,7 +245,7 @@ impl UdpNet {
         known.retain(|text, _| present.contains(text));
         for text in present {
             let (since, told) = known.entry(text.clone()).or_insert((now, false));
-            if !*told && now >= *since + PATIENCE {
+            if !*told && now >= *since + WAIT_LIMIT {
                 *told = true;
                 if let Some(tell) = &self.tell {
                     tell(&text);

@@ -14,7 +14,7 @@ use std::{
 use havre_core::time::Instant;
 
 /// Most visitors from all addresses at which no member is expected.
-const STRANGERS_MAX: usize = 64;
+const OUTSIDERS_MAX: usize = 64;
 /// Most visitors from one address, or from one /64 network of IPv6.
 const SAME_ORIGIN_MAX: usize = 32;
 /// Least time between two reports.
@@ -42,7 +42,7 @@ pub fn must_go(
     if present.iter().filter(|visitor| alike(visitor)).count() >= SAME_ORIGIN_MAX {
         return first_to_go(present, alike);
     }
-    let crowded = present.iter().filter(|visitor| strange(visitor)).count() >= STRANGERS_MAX;
+    let crowded = present.iter().filter(|visitor| strange(visitor)).count() >= OUTSIDERS_MAX;
     if crowded && !is_expected(from) { first_to_go(present, strange) } else { None }
 }
 
@@ -135,7 +135,7 @@ mod tests {
     fn a_crowd_of_strangers_takes_no_place_from_a_member() {
         let member = ip("10.0.0.2");
         let mut present = visitors("10.0.0.2", 1, false);
-        for number in 0..STRANGERS_MAX {
+        for number in 0..OUTSIDERS_MAX {
             present.extend(visitors(&format!("10.1.0.{number}"), 1, false));
         }
         assert_eq!(must_go(&present, ip("10.2.0.1"), &[member]), Some(1));

@@ -64,13 +64,13 @@ impl HeldDatagrams {
 mod tests {
     use havre_core::{
         ids::ModuleId,
-        wire::message::{ClaimVerdict, Message},
+        wire::message::{ClaimDecision, Message},
     };
 
     use super::*;
 
     fn send(nonce: u64) -> HeldDatagram {
-        let verdict = ClaimVerdict::Granted;
+        let verdict = ClaimDecision::Granted;
         (NodeId(1), Route::All, Message::ClaimReply { module: ModuleId(1), nonce, verdict })
     }
 

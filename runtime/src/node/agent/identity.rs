@@ -15,7 +15,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use havre_core::{
-    effect::{Command, Effect, ModuleOrder, NodeInput, Route},
+    effect::{Command, Effect, ModuleCommand, NodeInput, Route},
     event::{Event, EventKind},
     ids::{Incarnation, LinkId, NodeId},
     machine::Machine,
@@ -28,7 +28,7 @@ use super::Agent;
 use crate::{
     network::seal::{
         Rejected,
-        gate::{GateOutcome, RunGate},
+        gate::{GateOutcome, MemberRun, NoticeSender, RunGate},
         notice::{RivalAddresses, RunNotice},
     },
     node::{
@@ -113,11 +113,11 @@ impl IdentityCheck {
 
     /// Fails if the daemon must end. The numbers of its heartbeats and questions have all been
     /// used, so only a new daemon is believed again. The witness is not trusted to end a daemon.
-    pub(super) fn outcome(&self) -> Result<(), String> {
+    pub(super) fn outcome(&self) -> anyhow::Result<()> {
         match self.restored_says {
-            Some(member) if member != NodeId::WITNESS => {
-                Err(format!("{RESTORED}: it ends, so that the service manager starts a new one"))
-            }
+            Some(member) if member != NodeId::WITNESS => Err(anyhow::anyhow!(
+                "{RESTORED}: it ends, so that the service manager starts a new one"
+            )),
             _ => Ok(()),
         }
     }
@@ -136,7 +136,7 @@ where
         datagram: &Datagram,
     ) -> Result<Option<(NodeId, Message)>, Rejected> {
         let gate = &mut self.identity.gate;
-        let outcome = gate.receive(now, &mut self.sealer, (&self.net, &self.peers), datagram);
+        let outcome = gate.receive(now, &mut self.sealer, &self.net, &self.peers, datagram);
         if !matches!(outcome, Ok(GateOutcome::Message { is_new_run: false, .. })) {
             gate.publish_refusals(now, &self.peers);
         }
@@ -160,7 +160,10 @@ where
             GateOutcome::RolledBack { says } => {
                 self.identity.restored_says = Some(says);
                 let text = self.identity.outcome().err();
-                self.fail(text.unwrap_or_else(|| format!("{RESTORED}: restart the daemon")));
+                self.fail(text.map_or_else(
+                    || format!("{RESTORED}: restart the daemon"),
+                    |it| it.to_string(),
+                ));
             }
             GateOutcome::Handled => {}
         }
@@ -223,7 +226,13 @@ where
         let me = self.sealer.identity().node;
         identity.gate.note_duplicate(now, &self.peers, me, addresses);
         let notice = RunNotice::Duplicate { addresses, is_outranked: true };
-        identity.gate.answer(now, (&self.sealer, &self.net), probe, (me, run), notice);
+        identity.gate.answer(
+            now,
+            NoticeSender { sealer: &self.sealer, net: &self.net },
+            probe,
+            MemberRun { member: me, run },
+            notice,
+        );
     }
 
     /// Another member believes another machine. This one withdraws only if both agree that the
@@ -270,7 +279,7 @@ where
             self.identity.stop_at = now + STOP_PAUSE;
             let request = self.next_request;
             self.next_request = request.next();
-            let command = Command::Module { module: status.module, order: ModuleOrder::Stop };
+            let command = Command::Module { module: status.module, command: ModuleCommand::Stop };
             self.step(now, NodeInput::Asked { request, command });
         }
     }

@@ -2,8 +2,8 @@
 //! datagrams reach the agent another way.
 
 use havre_core::{
-    effect::{Answer, Command, VolumeNews},
-    filter::FilterNews,
+    effect::{Answer, Command, VolumeEvent},
+    filter::FilterEvent,
     ids::{CheckerId, ModuleId},
     probe::Finding,
     status::NodeStatus,
@@ -19,8 +19,8 @@ pub struct AgentGone;
 #[derive(Debug)]
 pub(super) enum InboxMessage {
     Ask { command: Command, answer: oneshot::Sender<Answer> },
-    Volume { module: ModuleId, news: VolumeNews },
-    Filter { module: ModuleId, news: FilterNews },
+    Volume { module: ModuleId, event: VolumeEvent },
+    Filter { module: ModuleId, event: FilterEvent },
     Checked { module: ModuleId, checker: CheckerId, finding: Finding },
     Stop,
 }
@@ -72,19 +72,19 @@ impl Inbox {
     }
 
     /// Passes on news of a module's data path. Ignored when the agent has ended.
-    pub fn volume_news(&self, module: ModuleId, news: VolumeNews) {
-        let _ = self.sender.send(InboxMessage::Volume { module, news });
+    pub fn volume_event(&self, module: ModuleId, event: VolumeEvent) {
+        let _ = self.sender.send(InboxMessage::Volume { module, event });
     }
 
     /// Waits for the next event of the node; returns at once if one came since the last call on
     /// this clone. Fails when the agent has ended.
-    pub async fn news(&mut self) -> Result<(), AgentGone> {
+    pub async fn event(&mut self) -> Result<(), AgentGone> {
         self.told.changed().await.map_err(|_| AgentGone)
     }
 
     /// Passes on news of a module's packet filter. Ignored when the agent has ended.
-    pub fn filter_news(&self, module: ModuleId, news: FilterNews) {
-        let _ = self.sender.send(InboxMessage::Filter { module, news });
+    pub fn filter_event(&self, module: ModuleId, event: FilterEvent) {
+        let _ = self.sender.send(InboxMessage::Filter { module, event });
     }
 
     /// Passes on what a watch of a checker found. Ignored when the agent has ended.
@@ -103,7 +103,7 @@ impl InboxReceiver {
         self.receiver.recv().await
     }
 
-    /// Wakes those who wait in [`Inbox::news`].
+    /// Wakes those who wait in [`Inbox::event`].
     pub(super) fn tell(&self) {
         self.told.send_modify(|count| *count = count.wrapping_add(1));
     }

@@ -13,7 +13,7 @@ use super::overtakes;
 
 /// A sequence of orders of which one at a time is under way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum OrderSequence {
+pub(super) enum CommandSequence {
     /// Durable records.
     Disk,
     /// The data path of a module.
@@ -24,7 +24,7 @@ pub(super) enum OrderSequence {
     Filter(ModuleId),
 }
 
-impl OrderSequence {
+impl CommandSequence {
     /// The lane of an order; `None` if it starts at once.
     pub(super) fn of(effect: &Effect) -> Option<Self> {
         match effect {
@@ -44,14 +44,14 @@ impl OrderSequence {
 
 /// The lanes with an order under way, and the orders behind it.
 #[derive(Debug, Default)]
-pub(super) struct OrderQueues {
-    busy: BTreeMap<OrderSequence, VecDeque<Effect>>,
+pub(super) struct CommandQueues {
+    busy: BTreeMap<CommandSequence, VecDeque<Effect>>,
 }
 
-impl OrderQueues {
+impl CommandQueues {
     /// Returns the order if it starts now; keeps it for later otherwise.
     pub(super) fn admit(&mut self, effect: Effect) -> Option<Effect> {
-        let Some(lane) = OrderSequence::of(&effect) else { return Some(effect) };
+        let Some(lane) = CommandSequence::of(&effect) else { return Some(effect) };
         match self.busy.get_mut(&lane) {
             Some(queue) => {
                 queue.push_back(effect);
@@ -70,10 +70,10 @@ impl OrderQueues {
     pub(super) fn withdrawn_by(&mut self, effect: &Effect) -> Vec<Effect> {
         let lane = match effect {
             Effect::Address { module, request: AddressRequest::Remove(_), .. } => {
-                OrderSequence::Address(*module)
+                CommandSequence::Address(*module)
             }
             Effect::Filter { module, request: FilterRequest::Clear, .. } => {
-                OrderSequence::Filter(*module)
+                CommandSequence::Filter(*module)
             }
             _ => return Vec::new(),
         };
@@ -82,7 +82,7 @@ impl OrderQueues {
     }
 
     /// Notes that the order under way has ended; returns the one that starts now.
-    pub(super) fn ended(&mut self, lane: OrderSequence) -> Option<Effect> {
+    pub(super) fn ended(&mut self, lane: CommandSequence) -> Option<Effect> {
         let next = self.busy.get_mut(&lane)?.pop_front();
         if next.is_none() {
             self.busy.remove(&lane);
@@ -107,13 +107,13 @@ mod tests {
 
     #[test]
     fn orders_to_a_data_path_start_one_after_the_other() {
-        let mut lanes = OrderQueues::default();
+        let mut lanes = CommandQueues::default();
         let first = volume(1, VolumeRequest::Prepare);
         let second = volume(2, VolumeRequest::Admit { peer: NodeId(1), full: false });
         assert_eq!(lanes.admit(first.clone()), Some(first));
         assert_eq!(lanes.admit(second.clone()), None);
-        assert_eq!(lanes.ended(OrderSequence::Volume(ModuleId(1))), Some(second));
-        assert_eq!(lanes.ended(OrderSequence::Volume(ModuleId(1))), None);
+        assert_eq!(lanes.ended(CommandSequence::Volume(ModuleId(1))), Some(second));
+        assert_eq!(lanes.ended(CommandSequence::Volume(ModuleId(1))), None);
         let third = volume(3, VolumeRequest::Close { clean: true });
         assert_eq!(lanes.admit(third.clone()), Some(third));
     }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn removing_addresses_overtakes_what_is_under_way_and_voids_what_waits() {
-        let mut lanes = OrderQueues::default();
+        let mut lanes = CommandQueues::default();
         let remove = || AddressRequest::Remove(Vec::new());
         let adding = address(1, AddressRequest::Add(Vec::new()));
         let waiting = address(2, AddressRequest::Announce(Vec::new()));
@@ -136,12 +136,12 @@ mod tests {
         assert_eq!(lanes.withdrawn_by(&fence), [waiting]);
         assert_eq!(lanes.admit(fence.clone()), Some(fence));
         assert_eq!(lanes.admit(later.clone()), None, "the first addition has not ended");
-        assert_eq!(lanes.ended(OrderSequence::Address(ModuleId(1))), Some(later));
+        assert_eq!(lanes.ended(CommandSequence::Address(ModuleId(1))), Some(later));
     }
 
     #[test]
     fn taking_the_filter_away_overtakes_and_voids_what_waits() {
-        let mut lanes = OrderQueues::default();
+        let mut lanes = CommandQueues::default();
         let filter = |op, request| Effect::Filter { op: OpId(op), module: ModuleId(1), request };
         let extend = |op| filter(op, FilterRequest::Extend { until: Instant::ZERO });
         assert_eq!(lanes.admit(extend(1)), Some(extend(1)));
@@ -149,12 +149,12 @@ mod tests {
         let clear = filter(3, FilterRequest::Clear);
         assert_eq!(lanes.withdrawn_by(&clear), [extend(2)]);
         assert_eq!(lanes.admit(clear.clone()), Some(clear));
-        assert_eq!(lanes.ended(OrderSequence::Filter(ModuleId(1))), None);
+        assert_eq!(lanes.ended(CommandSequence::Filter(ModuleId(1))), None);
     }
 
     #[test]
     fn fencing_overtakes_an_order_under_way() {
-        let mut lanes = OrderQueues::default();
+        let mut lanes = CommandQueues::default();
         assert!(lanes.admit(volume(1, VolumeRequest::Close { clean: true })).is_some());
         let fence = volume(2, VolumeRequest::Fence);
         assert_eq!(lanes.admit(fence.clone()), Some(fence));

@@ -39,12 +39,12 @@ impl Rejections {
 
     /// Whether to tell the machine again that this member uses another key. However many datagrams
     /// come, that is not more often than the fastest heartbeats.
-    pub(crate) fn is_news(&mut self, now: Instant, from: NodeId) -> bool {
-        let news = self.told.get(&from).is_none_or(|at| now >= *at + TELL_PERIOD);
-        if news {
+    pub(crate) fn is_new(&mut self, now: Instant, from: NodeId) -> bool {
+        let event = self.told.get(&from).is_none_or(|at| now >= *at + TELL_PERIOD);
+        if event {
             self.told.insert(from, now);
         }
-        news
+        event
     }
 
     /// Problems of the last seconds, for `havre state`.

@@ -33,7 +33,7 @@ impl Os for IdleOs {
     fn now(&self) -> Instant {
         Instant::from_millis(1_000)
     }
-    async fn load(&self) -> Result<SavedState, String> {
+    async fn load(&self) -> anyhow::Result<SavedState> {
         Ok(SavedState::default())
     }
     async fn persist(&self, _record: Record) -> Outcome {
@@ -69,7 +69,7 @@ impl Os for IdleOs {
     async fn volume(&self, _module: ModuleId, _request: VolumeRequest) -> Outcome {
         Outcome::Done
     }
-    fn guard(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
+    fn watchdog(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
     fn notify(&self, _event: &Event) {}
 }
 

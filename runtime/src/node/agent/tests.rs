@@ -9,13 +9,13 @@ use std::{
 
 use havre_core::{
     effect::{
-        AddressRequest, Command, ModuleOrder, ModuleRecord, Record, Route, SavedState, ScriptCall,
-        ScriptEnd, VolumeNews, VolumeRequest,
+        AddressRequest, Command, ModuleCommand, ModuleRecord, Record, Route, SavedState,
+        ScriptCall, ScriptEnd, VolumeEvent, VolumeRequest,
     },
     filter::FilterRequest,
     ids::{CheckerId, ClusterId, LinkId, ModuleId},
     probe::{Finding, Probe},
-    wire::message::{ClaimVerdict, Message},
+    wire::message::{ClaimDecision, Message},
 };
 use tokio::{sync::Notify, task::LocalSet, time};
 
@@ -30,7 +30,7 @@ fn address(node: u16) -> SocketAddr {
 }
 
 fn message(nonce: u64) -> Message {
-    Message::ClaimReply { module: M, nonce, verdict: ClaimVerdict::Granted }
+    Message::ClaimReply { module: M, nonce, verdict: ClaimDecision::Granted }
 }
 
 fn send(nonce: u64, after: Option<OpId>) -> Effect {
@@ -49,7 +49,7 @@ struct Toy {
     scripts: VecDeque<Vec<Effect>>,
     deadline: Option<Instant>,
     /// Each start and each news of the data path set the deadline to this much later.
-    patience: Option<Duration>,
+    grace_period: Option<Duration>,
 }
 
 impl Machine for Toy {
@@ -72,14 +72,14 @@ impl Machine for Toy {
                 "asked".to_owned()
             }
             NodeInput::Completed { op, outcome } => format!("{op} {outcome:?}"),
-            NodeInput::Volume { news, .. } => format!("{news:?}"),
-            NodeInput::Filter { news, .. } => format!("{news:?}"),
+            NodeInput::Volume { event, .. } => format!("{event:?}"),
+            NodeInput::Filter { event, .. } => format!("{event:?}"),
             NodeInput::OtherKey { from } => format!("other key {from}"),
             NodeInput::Checked { checker, finding, .. } => format!("{checker} {finding:?}"),
         };
         self.heard.borrow_mut().push(line);
-        if let Some(patience) = self.patience.filter(|_| moves) {
-            self.deadline = Some(now + patience);
+        if let Some(grace_period) = self.grace_period.filter(|_| moves) {
+            self.deadline = Some(now + grace_period);
         }
     }
 
@@ -144,7 +144,7 @@ impl Os for ToyOs {
     fn now(&self) -> Instant {
         Instant::from_millis(1_000) + self.start.elapsed()
     }
-    async fn load(&self) -> Result<SavedState, String> {
+    async fn load(&self) -> anyhow::Result<SavedState> {
         Ok(SavedState::default())
     }
     async fn persist(&self, _record: Record) -> Outcome {
@@ -170,7 +170,7 @@ impl Os for ToyOs {
     async fn volume(&self, _module: ModuleId, request: VolumeRequest) -> Outcome {
         self.work(format!("{request:?}")).await
     }
-    fn guard(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
+    fn watchdog(&self, _changes: &[(ModuleId, Option<Instant>)]) {}
 
     fn notify(&self, event: &Event) {
         self.done.borrow_mut().push(format!("{:?}", event.kind));
@@ -182,13 +182,13 @@ impl Os for ToyOs {
 struct Wire {
     sent: RefCell<Vec<Vec<u8>>>,
     arrived: RefCell<VecDeque<Datagram>>,
-    news: Notify,
+    event: Notify,
 }
 
 impl Wire {
     fn deliver(&self, bytes: Vec<u8>) {
         self.arrived.borrow_mut().push_back(Datagram { link: LAN, from: address(1), bytes });
-        self.news.notify_one();
+        self.event.notify_one();
     }
 }
 
@@ -201,7 +201,7 @@ impl Net for Rc<Wire> {
             if let Some(datagram) = self.try_receive() {
                 return datagram;
             }
-            self.news.notified().await;
+            self.event.notified().await;
         }
     }
     fn try_receive(&self) -> Option<Datagram> {
@@ -224,8 +224,8 @@ struct Bench {
 
 impl Bench {
     async fn ask(&self) {
-        let order = ModuleOrder::Start;
-        let answer = self.inbox.ask(Command::Module { module: M, order }).await;
+        let command = ModuleCommand::Start;
+        let answer = self.inbox.ask(Command::Module { module: M, command }).await;
         assert_eq!(answer, Ok(Answer::Accepted));
     }
 
@@ -259,14 +259,14 @@ fn with_agent(toy: Toy, test: impl AsyncFnOnce(Bench)) {
         let agent = tokio::task::spawn_local(agent);
         test(Bench { heard, os, wire, inbox: inbox.clone(), peer: sealer(1) }).await;
         inbox.stop();
-        assert_eq!(agent.await.expect("the agent does not panic"), Ok(()));
+        agent.await.expect("the agent does not panic").expect("it ends without an error");
     });
 }
 
 #[test]
 fn a_datagram_waits_for_the_durability_of_its_record() {
-    let orders = vec![send(1, Some(OpId(1))), persist(1), send(2, None)];
-    let toy = Toy { scripts: VecDeque::from([orders]), ..Toy::default() };
+    let commands = vec![send(1, Some(OpId(1))), persist(1), send(2, None)];
+    let toy = Toy { scripts: VecDeque::from([commands]), ..Toy::default() };
     with_agent(toy, async |mut bench| {
         bench.ask().await;
         assert_eq!(bench.nonces_sent(), [2]);
@@ -279,9 +279,9 @@ fn a_datagram_waits_for_the_durability_of_its_record() {
 
 #[test]
 fn a_datagram_whose_record_cannot_be_written_is_never_sent() {
-    let orders = vec![persist(1), send(1, Some(OpId(1)))];
+    let commands = vec![persist(1), send(1, Some(OpId(1)))];
     let later = vec![send(2, Some(OpId(1))), send(3, None)];
-    let toy = Toy { scripts: VecDeque::from([orders, later]), ..Toy::default() };
+    let toy = Toy { scripts: VecDeque::from([commands, later]), ..Toy::default() };
     with_agent(toy, async |mut bench| {
         bench.os.disk_fails.set(true);
         bench.ask().await;
@@ -294,12 +294,12 @@ fn a_datagram_whose_record_cannot_be_written_is_never_sent() {
 #[test]
 fn orders_to_one_data_path_follow_each_other_and_fencing_overtakes_them() {
     let volume = |op, request| Effect::Volume { op: OpId(op), module: M, request };
-    let orders = vec![
+    let commands = vec![
         volume(1, VolumeRequest::Prepare),
         volume(2, VolumeRequest::Close { clean: true }),
         volume(3, VolumeRequest::Fence),
     ];
-    let toy = Toy { scripts: VecDeque::from([orders]), ..Toy::default() };
+    let toy = Toy { scripts: VecDeque::from([commands]), ..Toy::default() };
     with_agent(toy, async |bench| {
         bench.ask().await;
         time::sleep(Duration::from_millis(100)).await;
@@ -320,8 +320,8 @@ fn orders_to_one_data_path_follow_each_other_and_fencing_overtakes_them() {
 
 #[test]
 fn what_has_arrived_is_heard_before_the_time_is_up() {
-    let patience = Some(Duration::from_millis(500));
-    let toy = Toy { patience, ..Toy::default() };
+    let grace_period = Some(Duration::from_millis(500));
+    let toy = Toy { grace_period, ..Toy::default() };
     with_agent(toy, async |bench| {
         tokio::task::yield_now().await;
         let mut peer = sealer(1);
@@ -331,7 +331,7 @@ fn what_has_arrived_is_heard_before_the_time_is_up() {
         // last of it moves the deadline.
         bench.wire.deliver(datagram(1, &mut peer));
         bench.wire.deliver(datagram(2, &mut peer));
-        bench.inbox.volume_news(M, VolumeNews::Failed { error: "disk".to_owned() });
+        bench.inbox.volume_event(M, VolumeEvent::Failed { error: "disk".to_owned() });
         time::advance(Duration::from_millis(2_000)).await;
         time::sleep(Duration::from_millis(1)).await;
         let heard = bench.heard.borrow().clone();
@@ -347,10 +347,10 @@ fn datagrams_of_strangers_are_reported_once_per_minute() {
     with_agent(Toy::default(), async |bench| {
         let key = Redacted::new([4; crate::network::seal::KEY_BYTES]);
         let identity = MemberIdentity::of_node(ClusterId(1), NodeId(1), &key);
-        let mut stranger = Sealer::new(identity, 1);
+        let mut outsider = Sealer::new(identity, 1);
         for _ in 0..30 {
             for _ in 0..10 {
-                let datagram = stranger.seal(NodeId(0), &message(1)).expect("small");
+                let datagram = outsider.seal(NodeId(0), &message(1)).expect("small");
                 bench.wire.deliver(datagram);
             }
             time::sleep(Duration::from_secs(3)).await;

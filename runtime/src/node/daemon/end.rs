@@ -16,7 +16,7 @@ use std::{
 };
 
 use havre_core::{
-    effect::{Answer, Command, ModuleOrder, Record, SavedState},
+    effect::{Answer, Command, ModuleCommand, Record, SavedState},
     event::EventLevel,
     ids::ModuleId,
     status::{ModuleStatus, Phase, State},
@@ -100,9 +100,9 @@ pub(super) async fn go_on(inbox: Inbox, mut left: BTreeSet<ModuleId>) {
             if looks || !left.remove(&module.module) || module.state != State::Stop {
                 continue;
             }
-            let command = Command::Module { module: module.module, order: ModuleOrder::Start };
+            let command = Command::Module { module: module.module, command: ModuleCommand::Start };
             if let Ok(Answer::Refused(reason)) = inbox.ask(command).await {
-                warn!(module = module.name, reason, "it ran before the daemon was restarted");
+                warn!(module = module.name, %reason, "it ran before the daemon was restarted");
             }
         }
         tokio::time::sleep(STOP_POLL).await;
@@ -169,9 +169,9 @@ async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<M
     let running: Vec<ModuleId> = before.modules.iter().filter(runs).map(|m| m.module).collect();
     before.modules.iter().filter(runs).for_each(|module| explain(&module.name));
     for module in &running {
-        let command = Command::Module { module: *module, order: ModuleOrder::Shutdown };
+        let command = Command::Module { module: *module, command: ModuleCommand::Shutdown };
         if let Ok(Answer::Refused(reason)) = inbox.ask(command).await {
-            warn!(%module, reason, "module not stopped");
+            warn!(%module, %reason, "module not stopped");
         }
     }
     let stopped = async {

@@ -133,7 +133,7 @@ impl<O: Os> RunningModules<O> {
             reporter.name(id, &module.name);
         }
         self.os.make_files(&module).await;
-        self.os.install(&module).await.map_err(ReloadError::Refused)?;
+        self.os.install(&module).await.map_err(ReloadError::System)?;
         let ModuleSetup { name, signature, config } = module.setup();
         let (config, saved) = (Box::new(config), Box::new(saved.of(id)));
         let told = self.tell(Command::Install { module: id, name, signature, config, saved });

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, fs, path::Path};
 use havre_core::{
     config::{cluster, module},
     driver::{Replay, ReplayEvent, SkippedPart, replay},
-    effect::{Command, ModuleOrder, Outcome, SavedState, ScriptEnd},
+    effect::{Command, ModuleCommand, Outcome, SavedState, ScriptEnd},
     ids::{Incarnation, ModuleId, NodeId, RequestId},
     machine::{Machine, Out},
     module::ModuleSetup,
@@ -64,7 +64,7 @@ impl Bench {
             Some(input) => self.node.handle(self.now, input, &mut out),
             None => self.node.handle_timeout(self.now, &mut out),
         }
-        self.journal.ordered(out.as_slice());
+        self.journal.commanded(out.as_slice());
         for effect in out.drain() {
             let (op, outcome) = match effect {
                 Effect::Persist { op, .. }
@@ -101,8 +101,11 @@ impl Bench {
 }
 
 fn prim() -> NodeInput {
-    let order = ModuleOrder::Prim { full_resync: false, force: false };
-    NodeInput::Asked { request: RequestId(1), command: Command::Module { module: M, order } }
+    let module_command = ModuleCommand::Prim { full_resync: false, force: false };
+    NodeInput::Asked {
+        request: RequestId(1),
+        command: Command::Module { module: M, command: module_command },
+    }
 }
 
 /// Replays the files; returns the node's last status, too.
@@ -203,8 +206,8 @@ fn a_disk_that_falls_behind_costs_some_entries_and_no_more() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut bench = Bench::new(dir.path(), JOURNAL_BYTES_MAX);
     for _ in 0..8 {
-        let (order, detector) = (ModuleOrder::Restart, "x".repeat(1 << 20));
-        let command = Command::ModuleBy { module: M, order, detector };
+        let (module_command, detector) = (ModuleCommand::Restart, "x".repeat(1 << 20));
+        let command = Command::ModuleBy { module: M, command: module_command, detector };
         bench.step(Some(NodeInput::Asked { request: RequestId(3), command }));
     }
     assert_eq!(bench.journal.next, JournalContinuation::Late);

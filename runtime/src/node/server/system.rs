@@ -9,10 +9,10 @@ use crate::{
     packages::InstalledModule,
     system::{
         filter::FilterReader,
-        guard::Deadlines,
         probe::SystemProbes,
         script::{ScriptLineSink, ScriptPlace, ScriptRunner},
         vip::{AddressPermission, AddressSet, VipSettings},
+        watchdog::Deadlines,
     },
 };
 
@@ -45,14 +45,14 @@ pub trait ServerSystem: Sized + 'static {
         module: ModuleId,
         request: FilterRequest,
         addresses: Option<&Self::Addresses>,
-    ) -> Result<(), String>;
+    ) -> anyhow::Result<()>;
 
     fn filters(&self) -> FilterReader {
         FilterReader::none()
     }
 
     /// Learns which modules serve here, whenever the guard does.
-    fn guarded(&self, _modules: &Deadlines) {}
+    fn supervised(&self, _modules: &Deadlines) {}
 
     /// Begins a reboot, in which the service manager stops the modules first.
     fn reboot() -> io::Result<()>;

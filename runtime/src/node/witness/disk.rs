@@ -89,8 +89,8 @@ impl<C: Fn() -> Instant + 'static> WitnessOs for DiskWitness<C> {
         (self.clock)()
     }
 
-    async fn load(&self) -> Result<BTreeMap<WitnessKey, WitnessRecord>, String> {
-        read_all(&self.store).map_err(|error| error.to_string())
+    async fn load(&self) -> anyhow::Result<BTreeMap<WitnessKey, WitnessRecord>> {
+        Ok(read_all(&self.store)?)
     }
 
     async fn persist(&self, key: WitnessKey, record: WitnessRecord) -> bool {

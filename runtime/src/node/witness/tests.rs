@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use havre_core::{
     ids::Incarnation,
-    wire::message::{WitnessRequest, WitnessVerb, WitnessVerdict},
+    wire::message::{WitnessAnswer, WitnessRequest, WitnessVerb},
 };
 use tokio::{net::UdpSocket, task::LocalSet, time};
 
@@ -35,7 +35,7 @@ impl Asker {
     }
 
     /// Asks once; the answer, if one comes.
-    async fn ask_once(&mut self, verb: WitnessVerb) -> Option<WitnessVerdict> {
+    async fn ask_once(&mut self, verb: WitnessVerb) -> Option<WitnessAnswer> {
         self.nonce += 1;
         let request = WitnessRequest { nonce: self.nonce, incarnation: Incarnation(1), verb };
         let message = Message::Witness { module: self.module, request };
@@ -51,7 +51,7 @@ impl Asker {
     }
 
     /// Asks until an answer comes.
-    async fn ask(&mut self, verb: WitnessVerb) -> WitnessVerdict {
+    async fn ask(&mut self, verb: WitnessVerb) -> WitnessAnswer {
         for _ in 0..20 {
             if let Some(verdict) = self.ask_once(verb.clone()).await {
                 return verdict;
@@ -114,13 +114,13 @@ fn one_witness_serves_two_clusters_and_grants_each_lease_once() {
             let mut one = Asker::new(&one, address).await;
             let mut two = Asker::new(&two, address).await;
             let mut other = Asker::new(&other, address).await;
-            assert!(matches!(one.ask(first_acquire()).await, WitnessVerdict::Granted { .. }));
+            assert!(matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
             let refused = two.ask(acquire()).await;
             assert!(
-                matches!(refused, WitnessVerdict::RefusedHeld { holder: NodeId(0), .. }),
+                matches!(refused, WitnessAnswer::RefusedHeld { holder: NodeId(0), .. }),
                 "{refused:?}"
             );
-            assert!(matches!(other.ask(first_acquire()).await, WitnessVerdict::Granted { .. }));
+            assert!(matches!(other.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
         })
         .await;
     });
@@ -134,7 +134,7 @@ fn a_witness_that_cannot_write_renews_leases_and_fails_the_test_of_a_secondary()
         with_witness(state.path(), &[witness], async |address| {
             let mut one = Asker::new(&one, address).await;
             let mut two = Asker::new(&two, address).await;
-            let WitnessVerdict::Granted { epoch, .. } = one.ask(first_acquire()).await else {
+            let WitnessAnswer::Granted { epoch, .. } = one.ask(first_acquire()).await else {
                 panic!("the first lease is granted");
             };
             two.ask(WitnessVerb::TEST).await;
@@ -144,7 +144,7 @@ fn a_witness_that_cannot_write_renews_leases_and_fails_the_test_of_a_secondary()
             assert_eq!(two.ask_once(first_acquire()).await, None);
             assert_eq!(two.ask_once(WitnessVerb::TEST).await, None);
             let renewed = one.ask(WitnessVerb::Renew { lease_ms: 60_000, epoch }).await;
-            assert!(matches!(renewed, WitnessVerdict::Granted { .. }), "{renewed:?}");
+            assert!(matches!(renewed, WitnessAnswer::Granted { .. }), "{renewed:?}");
             std::fs::create_dir(records).expect("makes");
             two.ask(first_acquire()).await;
             two.ask(WitnessVerb::TEST).await;
@@ -157,10 +157,10 @@ fn a_witness_that_cannot_write_renews_leases_and_fails_the_test_of_a_secondary()
 fn a_cluster_that_is_not_served_gets_no_answer() {
     on_local_set(async {
         let state = tempfile::tempdir().expect("a temporary directory");
-        let ((_, _, witness), (stranger, ..)) = (new_cluster(), new_cluster());
+        let ((_, _, witness), (outsider, ..)) = (new_cluster(), new_cluster());
         with_witness(state.path(), &[witness], async |address| {
-            let mut stranger = Asker::new(&stranger, address).await;
-            assert_eq!(stranger.ask_once(first_acquire()).await, None);
+            let mut outsider = Asker::new(&outsider, address).await;
+            assert_eq!(outsider.ask_once(first_acquire()).await, None);
         })
         .await;
     });
@@ -173,7 +173,7 @@ fn a_restarted_witness_remembers_what_it_promised() {
         let (one, two, witness) = new_cluster();
         with_witness(state.path(), std::slice::from_ref(&witness), async |address| {
             let mut one = Asker::new(&one, address).await;
-            assert!(matches!(one.ask(first_acquire()).await, WitnessVerdict::Granted { .. }));
+            assert!(matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
         })
         .await;
         with_witness(state.path(), &[witness], async |address| {
@@ -182,7 +182,7 @@ fn a_restarted_witness_remembers_what_it_promised() {
             assert!(
                 matches!(
                     refused,
-                    WitnessVerdict::RefusedStarting { .. } | WitnessVerdict::RefusedHeld { .. }
+                    WitnessAnswer::RefusedStarting { .. } | WitnessAnswer::RefusedHeld { .. }
                 ),
                 "{refused:?}"
             );

@@ -11,14 +11,14 @@ use havre_core::config::{
 };
 
 use super::finding;
-use crate::system::plain;
+use crate::{packages::fit::ConfigText, system::plain};
 
 /// A name comes before those that it begins with.
 const BUILT_IN: [&str; 5] = ["prim", "second", "both", "pre", "sec"];
 
 /// Warns of each custom class that no script enables. Without the module's scripts, it warns only
 /// of a class that resembles a built-in one.
-pub(super) fn check((file, text): (&Path, &str), config: &ModuleConfig) -> Vec<Diagnostic> {
+pub(super) fn check(file: &Path, text: &str, config: &ModuleConfig) -> Vec<Diagnostic> {
     let folder = file.parent().filter(|conf| conf.ends_with("conf")).and_then(Path::parent);
     let bin = folder.map(|folder| folder.join("bin"));
     let warning = |name: &str, class: &str| {
@@ -36,7 +36,14 @@ pub(super) fn check((file, text): (&Path, &str), config: &ModuleConfig) -> Vec<D
         };
         let written = ['"', '\''].map(|quote| format!("class={quote}{class}{quote}"));
         let written = written.iter().map(String::as_str).find(|written| text.contains(written));
-        Some(finding((file, text), written.unwrap_or(class), Severity::Warning, message, &remedy))
+        let found = finding(
+            ConfigText { file, text },
+            written.unwrap_or(class),
+            Severity::Warning,
+            message,
+            &remedy,
+        );
+        Some(Diagnostic { suggestion: meant.map(str::to_owned), ..found })
     };
     let watched = config.checks.errd.iter().flat_map(|errd| &errd.procs);
     let warnings = watched.filter_map(|process| match &process.class {
@@ -96,7 +103,7 @@ mod tests {
         );
         let cluster = cluster::parse(&file, CLUSTER).expect("the cluster is correct").value;
         let config = module::parse(&file, &text, &cluster, &BTreeMap::new()).expect("it is legal");
-        check((&file, &text), &config.value).into_iter().map(|found| found.remedy).collect()
+        check(&file, &text, &config.value).into_iter().map(|found| found.remedy).collect()
     }
 
     #[test]

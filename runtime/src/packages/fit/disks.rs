@@ -1,7 +1,5 @@
 //! The limits of virtual disks: their number, their port, and settings that only files can have.
 
-use std::path::Path;
-
 use havre_core::config::{
     error::{Diagnostic, Severity},
     module::{DirectWrites, ModuleConfig, ReplicatedKind},
@@ -9,11 +7,12 @@ use havre_core::config::{
 
 use super::{ModuleSurroundings, finding};
 use crate::{
-    node::daemon::CONSOLE_PORT_DEFAULT, system::host::HostSystem, volume::block::DISKS_MAX,
+    node::daemon::CONSOLE_PORT_DEFAULT, packages::fit::ConfigText, system::host::HostSystem,
+    volume::block::DISKS_MAX,
 };
 
 pub(super) fn check(
-    source: (&Path, &str),
+    source: ConfigText<'_>,
     config: &ModuleConfig,
     around: &ModuleSurroundings<'_>,
 ) -> Vec<Diagnostic> {
@@ -58,7 +57,7 @@ fn has_disks(config: &ModuleConfig, system: HostSystem) -> bool {
 
 /// The clashes in which a port for iSCSI takes part; the parser knows the others.
 fn shared_ports(
-    source: (&Path, &str),
+    source: ConfigText<'_>,
     config: &ModuleConfig,
     ModuleSurroundings { system, neighbours, .. }: &ModuleSurroundings<'_>,
 ) -> Vec<Diagnostic> {

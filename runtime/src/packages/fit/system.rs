@@ -1,17 +1,17 @@
 //! What a configuration asks for and only the other operating system has.
 
-use std::path::Path;
-
 use havre_core::config::{
     error::{Diagnostic, Severity},
     module::{ModuleConfig, ServiceMode},
 };
 
 use super::finding;
-use crate::{api::health::HEALTH_PORT_DEFAULT, system::host::HostSystem};
+use crate::{
+    api::health::HEALTH_PORT_DEFAULT, packages::fit::ConfigText, system::host::HostSystem,
+};
 
 pub(super) fn check(
-    source: (&Path, &str),
+    source: ConfigText<'_>,
     config: &ModuleConfig,
     system: HostSystem,
 ) -> Vec<Diagnostic> {

@@ -38,7 +38,7 @@ fn finds(system: HostSystem, text: &str, wanted: &str) {
     let mut around = ModuleSurroundings::without_neighbours(system, None);
     around.neighbours.others.push(OtherModule { name: "other", id: ModuleId(2), config: &other });
     let parsed = parse(text);
-    let found = around.check((file, text), &parsed.value, parsed.notices);
+    let found = around.check(file, text, &parsed.value, parsed.notices);
     let said: String = found.iter().map(ToString::to_string).collect();
     assert!(said.contains(wanted) && said.is_empty() == wanted.is_empty(), "{said}");
 }

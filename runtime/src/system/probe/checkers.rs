@@ -12,7 +12,7 @@ use havre_core::{
 use tokio::task::{AbortHandle, spawn_local};
 
 use super::{
-    CheckerKey, SystemProbes, first_address, ping,
+    CheckerKey, ProbeError, SystemProbes, first_address, ping,
     processes::{self, ProcessOrigin},
 };
 use crate::{
@@ -59,7 +59,7 @@ impl<P: SystemProbes> Probes<P> {
         name: &str,
         expressions: [Option<String>; 2],
         enough: u32,
-    ) -> Result<P::Processes, String> {
+    ) -> Result<P::Processes, ProbeError> {
         let mut origins = self.origins.borrow_mut();
         let origin = origins.entry(asker).or_insert_with(|| ProcessOrigin::new(enough)).clone();
         let [on_name, on_line] = expressions.each_ref().map(Option::as_deref);
@@ -93,7 +93,7 @@ impl<P: SystemProbes> Probes<P> {
             Probe::Processes { name, name_regex, arg_regex, enough } => {
                 match self.search(asker, &name, [name_regex, arg_regex], enough) {
                     Ok(search) => on_a_thread(move || processes::count(&search)).await,
-                    Err(error) => Finding::Unable(error),
+                    Err(error) => Finding::Unable(error.to_string()),
                 }
             }
             Probe::Service { name } => on_a_thread(move || P::service(&name)).await,
@@ -101,7 +101,7 @@ impl<P: SystemProbes> Probes<P> {
             Probe::Address { addr, exclusive } => match first_address(&addr).await {
                 Ok(addr) if exclusive => on_a_thread(move || P::held(addr)).await,
                 Ok(addr) => on_a_thread(move || P::is_set(addr)).await,
-                Err(error) => Finding::Unable(error),
+                Err(error) => Finding::Unable(error.to_string()),
             },
         }
     }
@@ -114,7 +114,7 @@ impl<P: SystemProbes> Probes<P> {
             Probe::Processes { name, name_regex, arg_regex, enough } => {
                 match self.search(asker, &name, [name_regex, arg_regex], enough) {
                     Ok(search) => spawn_local(processes::watch(search, report)),
-                    Err(error) => return report(Finding::Unable(error)),
+                    Err(error) => return report(Finding::Unable(error.to_string())),
                 }
             }
             Probe::Service { name } => spawn_local(P::watch_service(name, report)),

@@ -3,16 +3,12 @@
 use std::time::Duration;
 
 use havre_core::probe::Finding;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::timeout,
-};
+use http_body_util::Full;
+use hyper::{Request, StatusCode, header::HOST};
+use tokio::{net::TcpStream, time::timeout};
 
-use super::{LIMIT_DEFAULT, names};
-
-/// What is read of an answer: its first line and headers.
-const ANSWER_BYTES_MAX: usize = 4 * 1024;
+use super::{LIMIT_DEFAULT, ProbeError, names};
+use crate::api::remote::exchange;
 
 /// Asks `addr` for `/var/modules/NAME/ready.txt`.
 ///
@@ -22,34 +18,35 @@ pub async fn module(name: &str, addr: &str, port: u16, limit: Option<Duration>) 
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     match timeout(limit, ask(name, addr, port)).await {
         Ok(Ok(ready)) => Finding::Module { ready, starts: 0 },
-        Ok(Err(error)) => Finding::Down(error),
+        Ok(Err(error)) => Finding::Down(error.to_string()),
         Err(_) => Finding::Down(format!("no answer within {} ms", limit.as_millis())),
     }
 }
 
-async fn ask(name: &str, addr: &str, port: u16) -> Result<bool, String> {
-    let text = |error: std::io::Error| error.to_string();
+async fn ask(name: &str, addr: &str, port: u16) -> Result<bool, ProbeError> {
     let addresses = names::addresses(addr, port).await?;
-    let mut stream = TcpStream::connect(&addresses[..]).await.map_err(text)?;
-    let request = format!(
-        "GET /var/modules/{name}/ready.txt HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).await.map_err(text)?;
-    let mut answer = Vec::new();
-    let mut limited = stream.take(ANSWER_BYTES_MAX as u64);
-    limited.read_to_end(&mut answer).await.map_err(text)?;
-    let line = answer.split(|byte| *byte == b'\r').next().unwrap_or_default();
-    match String::from_utf8_lossy(line).split_whitespace().nth(1) {
-        Some("200") => Ok(true),
-        Some("404") => Ok(false),
-        Some(status) => Err(format!("{addr}:{port} answered {status}")),
-        None => Err(format!("{addr}:{port} does not speak HTTP")),
+    let stream = TcpStream::connect(&addresses[..]).await.map_err(ProbeError::Connect)?;
+    let host = format!("{addr}:{port}");
+    let request = Request::get(format!("/var/modules/{name}/ready.txt")).header(HOST, addr);
+    let answer = match request.body(Full::default()) {
+        Ok(request) => exchange(stream, request).await.ok(),
+        Err(_) => None,
+    };
+    match answer.map(|answer| answer.status) {
+        Some(StatusCode::OK) => Ok(true),
+        Some(StatusCode::NOT_FOUND) => Ok(false),
+        Some(status) => Err(ProbeError::Status { host, status }),
+        None => Err(ProbeError::NotHttp(host)),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::{net::TcpListener, runtime::Builder};
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+        runtime::Builder,
+    };
 
     use super::*;
 

@@ -14,8 +14,10 @@ use std::{
 
 use tokio::sync::watch::Sender;
 
+use super::ProbeError;
+
 /// How long a new answer is waited for if there is an earlier one.
-const PATIENCE: Duration = Duration::from_millis(200);
+const WAIT_LIMIT: Duration = Duration::from_millis(200);
 
 static NAMES: Mutex<BTreeMap<String, Sender<KnownName>>> = Mutex::new(BTreeMap::new());
 
@@ -29,14 +31,14 @@ struct KnownName {
 }
 
 /// The addresses of a host with this port; at least one.
-pub(crate) async fn addresses(name: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+pub(crate) async fn addresses(name: &str, port: u16) -> Result<Vec<SocketAddr>, ProbeError> {
     let ask = |name: &str| Ok((name, 0).to_socket_addrs()?.map(|found| found.ip()).collect());
     let found = match name.parse() {
         Ok(literal) => vec![literal],
         // An IPv6 address with a zone would lose the zone, and needs no name server.
         Err(_) if name.contains('%') => {
             let found = tokio::net::lookup_host((name, port)).await;
-            return found.map(Vec::from_iter).map_err(|error| format!("{name}: {error}"));
+            return found.map(Vec::from_iter).map_err(|error| ProbeError::system(name, error));
         }
         Err(_) => resolve(name, ask).await?,
     };
@@ -46,7 +48,7 @@ pub(crate) async fn addresses(name: &str, port: u16) -> Result<Vec<SocketAddr>, 
 async fn resolve(
     name: &str,
     ask: fn(&str) -> io::Result<Vec<IpAddr>>,
-) -> Result<Vec<IpAddr>, String> {
+) -> Result<Vec<IpAddr>, ProbeError> {
     let entry = {
         let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
         names.entry(name.to_owned()).or_default().clone()
@@ -63,12 +65,12 @@ async fn resolve(
     if entry.borrow().addresses.is_empty() {
         ended.await;
     } else {
-        let _ = tokio::time::timeout(PATIENCE, ended).await;
+        let _ = tokio::time::timeout(WAIT_LIMIT, ended).await;
     }
     let known = entry.borrow();
     match (&known.addresses[..], &known.error) {
-        ([], Some(error)) => Err(format!("{name}: {error}")),
-        ([], None) => Err(format!("{name} has no address")),
+        ([], Some(error)) => Err(ProbeError::system(name, io::Error::other(error.to_string()))),
+        ([], None) => Err(ProbeError::NoAddress(name.to_owned())),
         (addresses, _) => Ok(addresses.to_vec()),
     }
 }
@@ -99,11 +101,17 @@ mod tests {
             HANGING.fetch_add(1, Ordering::Relaxed);
             std::thread::sleep(Duration::from_secs(3_600));
         };
-        assert_eq!(resolve(name, fails).await, Err(format!("{name}: no server")));
-        assert_eq!(resolve(name, |_| Ok(vec![ADDRESS.into()])).await, found);
-        assert_eq!(resolve(name, fails).await, found);
+        assert_eq!(
+            resolve(name, fails).await.map_err(|error| error.to_string()),
+            Err(format!("{name}: no server"))
+        );
+        assert_eq!(
+            resolve(name, |_| Ok(vec![ADDRESS.into()])).await.map_err(|error| error.to_string()),
+            found
+        );
+        assert_eq!(resolve(name, fails).await.map_err(|error| error.to_string()), found);
         for _ in 0..3 {
-            assert_eq!(resolve(name, hangs).await, found);
+            assert_eq!(resolve(name, hangs).await.map_err(|error| error.to_string()), found);
         }
         assert!(HANGING.load(Ordering::Relaxed) <= 1, "one lookup at a time");
     }

@@ -7,7 +7,7 @@ use havre_core::probe::Finding;
 use hyper::{Method, StatusCode, body::Bytes};
 use tokio::time::timeout;
 
-use super::LIMIT_DEFAULT;
+use super::{LIMIT_DEFAULT, ProbeError};
 use crate::api::{NodeSnapshot, health, remote::RemoteNodes};
 
 /// Asks the node with this name or address for the state of a module, and how often its application
@@ -27,21 +27,20 @@ pub async fn module_of_node(
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     match timeout(limit, ask(neighbours, node, name)).await {
         Ok(Ok((ready, starts))) => Finding::Module { ready, starts },
-        Ok(Err(error)) => Finding::Down(error),
+        Ok(Err(error)) => Finding::Down(error.to_string()),
         Err(_) => Finding::Down(format!("no answer within {} ms", limit.as_millis())),
     }
 }
 
-async fn ask(neighbours: &RemoteNodes, node: &str, name: &str) -> Result<(bool, u64), String> {
-    let request = (Method::GET, "/api/v1/status");
-    let answer = neighbours.ask(node, request, (None, Bytes::new())).await;
-    let answer = answer.map_err(|error| error.to_string())?;
+async fn ask(neighbours: &RemoteNodes, node: &str, name: &str) -> Result<(bool, u64), ProbeError> {
+    let answer = neighbours.ask(node, Method::GET, "/api/v1/status", None, Bytes::new()).await?;
     if answer.status != StatusCode::OK {
-        return Err(format!("{node} answered {}", answer.status));
+        return Err(ProbeError::Status { host: node.to_owned(), status: answer.status });
     }
     let snapshot: NodeSnapshot = serde_json::from_slice(&answer.body)
-        .map_err(|error| format!("{node} answers something else ({error})"))?;
+        .map_err(|error| ProbeError::Undecodable { node: node.to_owned(), error })?;
     let module = snapshot.node.modules.iter().find(|module| module.name == name);
-    let module = module.ok_or_else(|| format!("there is no module {name} on {node}"))?;
+    let module = module
+        .ok_or_else(|| ProbeError::NoModule { module: name.to_owned(), node: node.to_owned() })?;
     Ok((health::takes_clients(module.state, module.phase), module.starts))
 }

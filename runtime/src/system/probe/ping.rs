@@ -18,7 +18,7 @@ pub(super) async fn any_answers<P: SystemProbes>(
     for host in hosts {
         match tokio::time::timeout(limit, first_address(&host)).await {
             Ok(Ok(addr)) => targets.push(addr),
-            Ok(Err(error)) => wrong.push(error),
+            Ok(Err(error)) => wrong.push(error.to_string()),
             Err(_) => wrong.push(format!("{host}: its name is not resolved in time")),
         }
     }

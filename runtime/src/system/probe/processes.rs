@@ -14,6 +14,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
+use super::ProbeError;
+
 /// Processes that are waited for; more are only counted.
 const WAITED_MAX: usize = 1024;
 /// Longest pause between two scans while there is no process to wait for.
@@ -27,7 +29,7 @@ const SHARE: u32 = 4;
 /// The processes that one checker means.
 pub trait ProcessSearch: Clone + Send + 'static {
     /// Their numbers. Blocks.
-    fn find(&self) -> Result<Vec<u32>, String>;
+    fn find(&self) -> Result<Vec<u32>, ProbeError>;
 
     /// Completes when a process has ended; `None` if it cannot be waited for.
     fn end_of(pid: u32) -> Option<impl Future<Output = ()> + 'static>;
@@ -70,7 +72,9 @@ impl ProcessOrigin {
 
 /// How many processes match now.
 pub fn count(search: &impl ProcessSearch) -> Finding {
-    search.find().map_or_else(Finding::Unable, |found| counted(found.len()))
+    search
+        .find()
+        .map_or_else(|error| Finding::Unable(error.to_string()), |found| counted(found.len()))
 }
 
 fn counted(number: usize) -> Finding {
@@ -86,7 +90,7 @@ pub async fn watch<S: ProcessSearch>(search: S, report: impl Fn(Finding)) {
         let again = search.clone();
         let found = match spawn_blocking(move || again.find()).await {
             Ok(Ok(found)) => found,
-            Ok(Err(error)) => return report(Finding::Unable(error)),
+            Ok(Err(error)) => return report(Finding::Unable(error.to_string())),
             Err(_) => return,
         };
         let cost = begun.elapsed();

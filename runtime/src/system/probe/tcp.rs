@@ -5,25 +5,25 @@ use std::time::Duration;
 use havre_core::probe::Finding;
 use tokio::{net::TcpStream, time::timeout};
 
-use super::{LIMIT_DEFAULT, names};
+use super::{LIMIT_DEFAULT, ProbeError, names};
 
 /// Connects, and hangs up at once. Every address of a name is tried within the one limit.
 pub async fn connects(addr: &str, port: u16, limit: Option<Duration>) -> Finding {
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     match timeout(limit, try_each(addr, port)).await {
         Ok(Ok(())) => Finding::Up,
-        Ok(Err(error)) => Finding::Down(error),
+        Ok(Err(error)) => Finding::Down(error.to_string()),
         Err(_) => Finding::Down(format!("no answer within {} ms", limit.as_millis())),
     }
 }
 
-async fn try_each(addr: &str, port: u16) -> Result<(), String> {
+async fn try_each(addr: &str, port: u16) -> Result<(), ProbeError> {
     let addresses = names::addresses(addr, port).await?;
-    let mut last = format!("{addr} has no address");
+    let mut last = ProbeError::NoAddress(addr.to_owned());
     for address in addresses {
         match TcpStream::connect(address).await {
             Ok(_) => return Ok(()),
-            Err(error) => last = error.to_string(),
+            Err(error) => last = ProbeError::Connect(error),
         }
     }
     Err(last)

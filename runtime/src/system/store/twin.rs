@@ -17,11 +17,11 @@ pub(super) fn of(path: &Path) -> PathBuf {
 }
 
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    order(path)?.iter().try_for_each(|file| overwrite(file, bytes))
+    command(path)?.iter().try_for_each(|file| overwrite(file, bytes))
 }
 
 /// The file that counts comes last: it is touched only when the other one is whole.
-fn order(path: &Path) -> io::Result<[PathBuf; 2]> {
+fn command(path: &Path) -> io::Result<[PathBuf; 2]> {
     match when_released(|| fs::read(path)) {
         Ok(bytes) if checked(&bytes).is_some() => Ok([of(path), path.to_owned()]),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -69,7 +69,7 @@ mod tests {
             let mut before = framed(b"the first and longest");
             write(&path, &before).expect("writes");
             for (cut, round) in [cuts % 3, cuts / 3 % 3, cuts / 9].into_iter().zip(0..) {
-                let (new, [one, other]) = (framed(&[round]), order(&path).expect("reads"));
+                let (new, [one, other]) = (framed(&[round]), command(&path).expect("reads"));
                 let steps = [(&one, &new[..20]), (&one, &new[..]), (&other, &new[..20])];
                 for (file, bytes) in &steps[..=cut] {
                     fs::write(file, bytes).expect("writes");

@@ -5,13 +5,13 @@ use std::{io, path::Path};
 use anyhow::{Context as _, Result, bail, ensure};
 use havre_core::{
     generation::{Generation, Origin},
-    replication::{intent::MarkId, label::CopyIdentity},
+    replication::{intent::DirtyRegionId, label::CopyIdentity},
 };
-use havre_replication::blocks::{BlockDisks, BlockGeometry, DiskShape, mark_of, place_of};
+use havre_replication::blocks::{BlockDisks, BlockGeometry, DiskShape, dirty_region_of, place_of};
 
 use super::{
     BlockSettings, DISKS_MAX, DiskExtent, DiskImage,
-    image::MarkedPart,
+    image::DirtyPart,
     label::{ImageNotes, ImageUse, foreign_in_words},
     quarantine::{self, ImageQuarantine},
 };
@@ -52,7 +52,7 @@ impl ModuleDisks {
                 foreign => disks.add(image, foreign)?,
             }
         }
-        disks.notes.own_marks_begin()?;
+        disks.notes.own_dirty_regions_begin()?;
         quarantine::end_duty(&settings.notes);
         Ok(disks)
     }
@@ -96,7 +96,7 @@ impl ModuleDisks {
         // An image that never had a peer is not overwritten: `take_shape` refuses the primary's.
         let is_apart = marked.contains(&None)
             && self.notes.judge(path, Some(&image))? == CopyIdentity::Unlabelled;
-        let has_changes = !marked.is_empty() && !is_apart && self.notes.has_own_marks();
+        let has_changes = !marked.is_empty() && !is_apart && self.notes.has_own_dirty_regions();
         Ok(foreign.is_some() || quarantine.is_due(path, has_changes))
     }
 
@@ -158,16 +158,22 @@ impl ModuleDisks {
         self.images.iter().try_for_each(|image| self.notes.renew(image, state))
     }
 
-    pub(super) fn marks_handed_over(&self) {
-        self.notes.marks_handed_over();
+    pub(super) fn dirty_regions_handed_over(&self) {
+        self.notes.dirty_regions_handed_over();
     }
 
-    pub(super) fn mark(&self, marks: &[MarkId]) -> io::Result<()> {
-        self.images.iter().zip(0..).try_for_each(|(image, disk)| image.mark(parts(marks, disk)))
+    pub(super) fn mark(&self, dirty_regions: &[DirtyRegionId]) -> io::Result<()> {
+        self.images
+            .iter()
+            .zip(0..)
+            .try_for_each(|(image, disk)| image.mark(parts(dirty_regions, disk)))
     }
 
-    pub(super) fn unmark(&self, marks: &[MarkId]) -> io::Result<()> {
-        self.images.iter().zip(0..).try_for_each(|(image, disk)| image.unmark(parts(marks, disk)))
+    pub(super) fn unmark(&self, dirty_regions: &[DirtyRegionId]) -> io::Result<()> {
+        self.images
+            .iter()
+            .zip(0..)
+            .try_for_each(|(image, disk)| image.unmark(parts(dirty_regions, disk)))
     }
 }
 
@@ -184,19 +190,20 @@ impl BlockDisks for ModuleDisks {
         self.image(extent.disk).is_hole(extent)
     }
 
-    fn marks(&self) -> Vec<MarkId> {
+    fn dirty_regions(&self) -> Vec<DirtyRegionId> {
         let of_disk = |(image, disk): (&DiskImage, u8)| {
-            let mark =
-                move |part: MarkedPart| part.map_or(MarkId::EVERYTHING, |at| mark_of(disk, at));
-            image.marked().into_iter().map(mark)
+            let dirty_region = move |part: DirtyPart| {
+                part.map_or(DirtyRegionId::EVERYTHING, |at| dirty_region_of(disk, at))
+            };
+            image.marked().into_iter().map(dirty_region)
         };
         self.images.iter().zip(0..).flat_map(of_disk).collect()
     }
 }
 
-fn parts(marks: &[MarkId], disk: u8) -> impl Iterator<Item = MarkedPart> {
-    marks.iter().filter_map(move |mark| match place_of(*mark) {
-        _ if *mark == MarkId::EVERYTHING => Some(None),
+fn parts(dirty_regions: &[DirtyRegionId], disk: u8) -> impl Iterator<Item = DirtyPart> {
+    dirty_regions.iter().filter_map(move |dirty_region| match place_of(*dirty_region) {
+        _ if *dirty_region == DirtyRegionId::EVERYTHING => Some(None),
         (its, region) => (its == disk).then_some(Some(region)),
     })
 }

@@ -28,11 +28,11 @@ pub const HEADER_BYTES: u64 = 1 << 20;
 pub const DISK_BYTES_MAX: u64 = 16 << 40;
 const MAGIC: &[u8; 16] = b"havre-disk 1\n\0\0\0";
 const LABEL_BYTES: usize = 48;
-const MARKS_AT: u64 = BLOCK_BYTES as u64;
-const MARKS_BYTES: usize = (DISK_BYTES_MAX / REGION_BYTES / 8) as usize + BLOCK_BYTES;
+const BITMAP_AT: u64 = BLOCK_BYTES as u64;
+const BITMAP_BYTES: usize = (DISK_BYTES_MAX / REGION_BYTES / 8) as usize + BLOCK_BYTES;
 
 /// A region, or `None` for the whole disk.
-pub(super) type MarkedPart = Option<u64>;
+pub(super) type DirtyPart = Option<u64>;
 
 pub struct DiskImage {
     path: PathBuf,
@@ -43,7 +43,7 @@ pub struct DiskImage {
     /// another cannot succeed before that report is noted.
     flush_failed: Mutex<bool>,
     label: Mutex<(CopyLabel, BlockBuffer)>,
-    marks: Mutex<BlockBuffer>,
+    dirty_regions: Mutex<BlockBuffer>,
 }
 
 impl DiskImage {
@@ -65,7 +65,7 @@ impl DiskImage {
     fn format(open: ImageOpener, path: &Path, size: u64) -> io::Result<()> {
         let image = Self::blank(path, open(path)?);
         image.file.extend_to(HEADER_BYTES)?;
-        image.file.write(&lock(&image.marks), MARKS_AT)?;
+        image.file.write(&lock(&image.dirty_regions), BITMAP_AT)?;
         image.origin.store(drawn()?, Ordering::SeqCst);
         image.grow(size)?;
         image.relabel()
@@ -79,7 +79,7 @@ impl DiskImage {
             origin: AtomicU64::new(0),
             flush_failed: Mutex::new(false),
             label: Mutex::new((CopyLabel { copy: 0, edition: 0 }, BlockBuffer::new(BLOCK_BYTES))),
-            marks: Mutex::new(BlockBuffer::new(MARKS_BYTES)),
+            dirty_regions: Mutex::new(BlockBuffer::new(BITMAP_BYTES)),
         }
     }
 
@@ -101,7 +101,7 @@ impl DiskImage {
             return Err(invalid(&format!("it is cut short, to {present} of {size} bytes")));
         }
         image.size.store(size, Ordering::SeqCst);
-        image.file.read(&mut lock(&image.marks), MARKS_AT)?;
+        image.file.read(&mut lock(&image.dirty_regions), BITMAP_AT)?;
         // What a killed daemon wrote was read like anything else, and may not be durable yet.
         image.flush()?;
         Ok(image)
@@ -212,31 +212,35 @@ impl DiskImage {
         self.flush()
     }
 
-    pub(super) fn marked(&self) -> Vec<MarkedPart> {
-        let bitmap: &[u8] = &lock(&self.marks);
+    pub(super) fn marked(&self) -> Vec<DirtyPart> {
+        let bitmap: &[u8] = &lock(&self.dirty_regions);
         let bits = 0..=self.size().div_ceil(REGION_BYTES);
         let marked = bits.filter(|bit| bitmap[*bit as usize / 8] & 1 << (bit % 8) == 0);
         marked.map(|bit| bit.checked_sub(1)).collect()
     }
 
     /// Durable when it returns.
-    pub(super) fn mark(&self, parts: impl IntoIterator<Item = MarkedPart>) -> io::Result<()> {
-        if self.change_marks(parts, |byte, bit| byte & !bit)? { self.flush() } else { Ok(()) }
+    pub(super) fn mark(&self, parts: impl IntoIterator<Item = DirtyPart>) -> io::Result<()> {
+        if self.change_dirty_regions(parts, |byte, bit| byte & !bit)? {
+            self.flush()
+        } else {
+            Ok(())
+        }
     }
 
     /// Durable with the next flush.
-    pub(super) fn unmark(&self, parts: impl IntoIterator<Item = MarkedPart>) -> io::Result<()> {
-        self.change_marks(parts, |byte, bit| byte | bit).map(drop)
+    pub(super) fn unmark(&self, parts: impl IntoIterator<Item = DirtyPart>) -> io::Result<()> {
+        self.change_dirty_regions(parts, |byte, bit| byte | bit).map(drop)
     }
 
     /// Returns whether there were any.
-    fn change_marks(
+    fn change_dirty_regions(
         &self,
-        parts: impl IntoIterator<Item = MarkedPart>,
+        parts: impl IntoIterator<Item = DirtyPart>,
         change: fn(u8, u8) -> u8,
     ) -> io::Result<bool> {
-        let mut bitmap = lock(&self.marks);
-        let mut changed = [false; MARKS_BYTES / BLOCK_BYTES];
+        let mut bitmap = lock(&self.dirty_regions);
+        let mut changed = [false; BITMAP_BYTES / BLOCK_BYTES];
         for part in parts {
             let bit = part.map_or(0, |region| region as usize + 1);
             bitmap[bit / 8] = change(bitmap[bit / 8], 1 << (bit % 8));
@@ -244,7 +248,7 @@ impl DiskImage {
         }
         for (index, block) in bitmap.chunks(BLOCK_BYTES).enumerate() {
             if changed[index] {
-                self.file.write(block, MARKS_AT + (index * BLOCK_BYTES) as u64)?;
+                self.file.write(block, BITMAP_AT + (index * BLOCK_BYTES) as u64)?;
             }
         }
         Ok(changed.contains(&true))

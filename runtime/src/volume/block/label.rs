@@ -55,13 +55,13 @@ impl ImageNotes {
         Ok(standing(noted, image.map(|image| FoundLabel { label: image.label(), in_place })))
     }
 
-    pub(super) fn has_own_marks(&self) -> bool {
+    pub(super) fn has_own_dirty_regions(&self) -> bool {
         !matches!(self.0.read(FOLLOWER), Ok(Some(_)))
     }
 
     /// The source holds this node's marks, and later ones are the source's.
-    pub(super) fn marks_handed_over(&self) {
-        if self.has_own_marks()
+    pub(super) fn dirty_regions_handed_over(&self) {
+        if self.has_own_dirty_regions()
             && let Err(error) = self.0.write(FOLLOWER, &[])
         {
             tracing::warn!(%error, "a forced primary may quarantine these images needlessly");
@@ -69,7 +69,7 @@ impl ImageNotes {
     }
 
     /// This node is about to change its images itself.
-    pub(super) fn own_marks_begin(&self) -> io::Result<()> {
+    pub(super) fn own_dirty_regions_begin(&self) -> io::Result<()> {
         match self.0.read(FOLLOWER) {
             Ok(None) => Ok(()),
             // A record that cannot be read now may be readable when a quarantine is decided.
@@ -155,14 +155,14 @@ mod tests {
     fn marks_become_this_nodes_own_even_if_the_note_of_their_owner_cannot_be_read() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let notes = ImageNotes(Store::open(folder.path()).expect("opens"));
-        notes.marks_handed_over();
+        notes.dirty_regions_handed_over();
         let path = folder.path().join(format!("{FOLLOWER}.record"));
         let whole = std::fs::read(&path).expect("it was written");
         std::fs::write(&path, "a bad read").expect("writes");
-        notes.own_marks_begin().expect("the note is removed");
+        notes.own_dirty_regions_begin().expect("the note is removed");
         if path.exists() {
             std::fs::write(&path, whole).expect("writes");
         }
-        assert!(notes.has_own_marks());
+        assert!(notes.has_own_dirty_regions());
     }
 }

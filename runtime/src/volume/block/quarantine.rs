@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use havre_core::{
     generation::Generation,
     replication::quarantine::{CopyReplacement, CopySize},
-    status::KeptAside,
+    status::QuarantinedFiles,
 };
 
 use super::BlockSettings;
@@ -43,16 +43,16 @@ impl ImageQuarantine {
     pub(super) fn new(
         settings: &BlockSettings,
         generation: Generation,
-        keep_aside: Option<Generation>,
+        quarantine_as: Option<Generation>,
     ) -> Self {
         let records = QuarantineRecords::at(&settings.notes);
         let is_resumed = records.duty().ok().flatten().is_some_and(|duty| duty.covers_history);
         Self {
             records,
             module: settings.name.clone(),
-            name: keep_aside.unwrap_or(generation).to_string(),
-            is_split: keep_aside.is_some_and(|given_up| given_up != generation),
-            is_forced: keep_aside == Some(generation) && !is_resumed,
+            name: quarantine_as.unwrap_or(generation).to_string(),
+            is_split: quarantine_as.is_some_and(|given_up| given_up != generation),
+            is_forced: quarantine_as == Some(generation) && !is_resumed,
             is_damaged: known_results(&settings.notes).is_cut_short && !is_resumed,
         }
     }
@@ -162,10 +162,10 @@ fn used_and_free(_: &Path) -> Option<(u64, u64)> {
 }
 
 /// The quarantine folders of the images that nobody has acknowledged.
-pub(super) fn unacknowledged(settings: &BlockSettings) -> Vec<KeptAside> {
+pub(super) fn unacknowledged(settings: &BlockSettings) -> Vec<QuarantinedFiles> {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
     let folders = settings.images.iter().flat_map(|path| entries(path.with_file_name(DIVERGED)));
-    let mut kept = Vec::from_iter(folders.map(|folder| KeptAside {
+    let mut kept = Vec::from_iter(folders.map(|folder| QuarantinedFiles {
         place: folder.path().display().to_string(),
         entries: entries(folder.path()).count() as u64,
     }));

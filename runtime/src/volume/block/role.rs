@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use havre_core::{
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
     machine::earliest,
-    replication::intent::MarkId,
+    replication::intent::DirtyRegionId,
     time::Instant,
 };
 use havre_replication::driver::{DataPathDriver, DataPathRole, DataPathRoles, SourceDriver as _};
@@ -30,7 +30,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 pub(super) struct BlockRoles {
     settings: BlockSettings,
     waker: Arc<LoopWaker>,
-    news: UnboundedSender<VolumeNews>,
+    event: UnboundedSender<VolumeEvent>,
     roles: DataPathRoles<ServedSource, ServedTarget, oneshot::Sender<Outcome>>,
     port: IscsiPort,
 }
@@ -53,9 +53,9 @@ impl DataPathDriver for BlockRoles {
         let _ = asker.send(outcome);
     }
 
-    fn report(&mut self, event: VolumeNews) {
+    fn report(&mut self, event: VolumeEvent) {
         // Nobody listens only while the daemon ends.
-        let _ = self.news.send(event);
+        let _ = self.event.send(event);
     }
 }
 
@@ -69,10 +69,10 @@ impl BlockRoles {
     pub(super) fn new(
         settings: BlockSettings,
         waker: Arc<LoopWaker>,
-        news: UnboundedSender<VolumeNews>,
+        event: UnboundedSender<VolumeEvent>,
     ) -> Self {
         let roles = DataPathRoles::default();
-        Self { port: IscsiPort::new(&settings), settings, waker, news, roles }
+        Self { port: IscsiPort::new(&settings), settings, waker, event, roles }
     }
 
     /// Reads the clock, and tells the role.
@@ -117,14 +117,14 @@ impl BlockRoles {
                 source.state().machine.hold_barriers(held);
                 self.roles.role = DataPathRole::Source(Box::new(source));
             }
-            VolumeRequest::Follow { generation, keep_aside, full, .. } => {
+            VolumeRequest::Follow { generation, quarantine_as, full, .. } => {
                 // Without the port this node could not take over, so it must not look ready to.
                 self.port.open()?;
-                let target = target::start(&self.settings, generation, keep_aside, &self.waker);
+                let target = target::start(&self.settings, generation, quarantine_as, &self.waker);
                 self.tell_kept();
                 let target = target?;
                 if full {
-                    target.host.workers.disks().mark(&[MarkId::EVERYTHING])?;
+                    target.host.workers.disks().mark(&[DirtyRegionId::EVERYTHING])?;
                 }
                 self.roles.role = DataPathRole::Target(Box::new(target));
             }
@@ -142,7 +142,7 @@ impl BlockRoles {
     }
 
     fn tell_kept(&mut self) {
-        self.report(VolumeNews::KeptAside(quarantine::unacknowledged(&self.settings)));
+        self.report(VolumeEvent::QuarantinedFiles(quarantine::unacknowledged(&self.settings)));
     }
 
     /// Does what can be done now; says whether it did anything.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     generation::Generation,
     ids::Seq,
     replication::{
@@ -16,6 +16,7 @@ use havre_core::{
     time::Instant,
 };
 use havre_replication::{
+    ReplicationError,
     blocks::{BlockDisks, BlockSource, BlockSourceHost, JobQueue, REGION_BYTES},
     driver::{SourceDriver as _, SourceLink},
 };
@@ -65,7 +66,7 @@ pub(super) fn start(
     access.publish(&settings.notes)?;
     let config =
         SourceConfig::new(settings.module, settings.signature, &settings.rfs, REGION_BYTES);
-    let intent = Intent::recovered(workers.disks().marks());
+    let intent = Intent::recovered(workers.disks().dirty_regions());
     let machine =
         ReplicationSource::new(config, generation, intent, Rng::new(u64::from_le_bytes(random()?)));
     let setup = verification::setup(settings, Arc::clone(workers.disks()), waker);
@@ -105,19 +106,22 @@ fn take_peer(source: &mut ServedSource) -> bool {
         source.receive(hello);
     }
     if let Some(reason) = source.host.peer.complaint.take() {
-        source.event(VolumeNews::Trouble { reason });
+        source.event(VolumeEvent::Trouble { reason });
     }
     let Some(connection) = &mut source.host.peer.connection else { return false };
-    let came = connection.fill().map_err(|error| format!("the connection ended: {error}"));
-    let is_active = came != Ok(false);
+    let came = connection.fill().map_err(|error| ReplicationError::Connection {
+        advice: format!("the connection ended: {error}"),
+        kind: error.kind(),
+    });
+    let is_active = !matches!(came, Ok(false));
     let taken = came.and_then(|_| {
         while let Some(message) = source.host.peer.message()? {
             source.receive(message);
         }
         Ok(())
     });
-    if let Err(reason) = taken {
-        source.lose_peer(reason);
+    if let Err(error) = taken {
+        source.lose_peer(error.to_string());
         source.run();
     }
     is_active
@@ -144,9 +148,9 @@ fn go_on_verifying(source: &mut ServedSource) -> bool {
                 source.hold(number, verification::block_of(&item));
             }
             VerificationStep::Resync(reason) => {
-                source.input(SourceInput::Marked { marks: Vec::new(), reason });
+                source.input(SourceInput::Marked { dirty_regions: Vec::new(), reason });
             }
-            VerificationStep::News(news) => source.event(news),
+            VerificationStep::Event(event) => source.event(event),
         }
     }
     active
@@ -166,7 +170,7 @@ impl SourceHost {
 }
 
 impl SourceLink for SourceHost {
-    fn listen(&mut self) -> Result<(), String> {
+    fn listen(&mut self) -> Result<(), ReplicationError> {
         self.peer.listen()
     }
 
@@ -204,7 +208,7 @@ impl BlockSourceHost for SourceHost {
         self.portal.complete(request, result);
     }
 
-    fn verified(&mut self, now: Instant, body: &[u8]) -> Result<(), String> {
+    fn verified(&mut self, now: Instant, body: &[u8]) -> Result<(), ReplicationError> {
         self.verification.answered(now, body)
     }
 

@@ -13,6 +13,7 @@ use havre_core::{
     time::Instant,
 };
 use havre_replication::{
+    ReplicationError,
     blocks::{BlockDisks, BlockTarget, BlockTargetHost, JobQueue},
     driver::{TargetDriver as _, TargetLink},
 };
@@ -44,12 +45,12 @@ pub(super) struct TargetHost {
 pub(super) fn start(
     settings: &BlockSettings,
     generation: Generation,
-    keep_aside: Option<Generation>,
+    quarantine_as: Option<Generation>,
     waker: &Arc<LoopWaker>,
 ) -> Result<ServedTarget> {
     let (module, signature, now) = (settings.module, settings.signature, (settings.system.clock)());
     let config = TargetConfig { module, signature, generation, answer_timeout: ANSWER_LIMIT };
-    let disks = ModuleDisks::to_follow(settings, generation, keep_aside)?;
+    let disks = ModuleDisks::to_follow(settings, generation, quarantine_as)?;
     let workers = DiskWorkers::start(disks, waker)?;
     let setup = verification::setup(settings, Arc::clone(workers.disks()), waker);
     let verification = TargetVerification::new(setup);
@@ -73,10 +74,10 @@ pub(super) fn turn(target: &mut ServedTarget, now: Instant) -> bool {
     while let Some(answer) = target.host.verification.next_answer() {
         target.host.peer.send(&answer);
     }
-    target.host.verification.news.take().into_iter().for_each(|news| target.event(news));
+    target.host.verification.event.take().into_iter().for_each(|event| target.event(event));
     let mut active = exchange(target).unwrap_or_else(|reason| {
         target.host.peer.drop_connection();
-        target.input(TargetInput::Disconnected { reason });
+        target.input(TargetInput::Disconnected { reason: reason.to_string() });
         true
     });
     target.host.workers.dispatch(&mut target.jobs, now);
@@ -88,7 +89,7 @@ pub(super) fn turn(target: &mut ServedTarget, now: Instant) -> bool {
 }
 
 /// Takes and acknowledges what has arrived; says whether anything had.
-fn exchange(target: &mut ServedTarget) -> Result<bool, String> {
+fn exchange(target: &mut ServedTarget) -> Result<bool, ReplicationError> {
     let mut active = take_frames(target)?;
     if target.has_room() {
         let arrived = target.host.peer.receive(target.now)?;
@@ -101,13 +102,13 @@ fn exchange(target: &mut ServedTarget) -> Result<bool, String> {
     target.host.peer.flush().map(|()| active)
 }
 
-fn take_frames(target: &mut ServedTarget) -> Result<bool, String> {
+fn take_frames(target: &mut ServedTarget) -> Result<bool, ReplicationError> {
     let Some(connection) = &mut target.host.peer.connection else { return Ok(false) };
     let ((input, arrived), mut used) = (connection.lend_input(), 0);
     while target.has_room()
         && target.host.peer.connection.is_some()
         && let Some((message, payload, len)) =
-            split_frame(&input[arrived.start + used..arrived.end]).map_err(|it| it.to_string())?
+            split_frame(&input[arrived.start + used..arrived.end])?
     {
         used += len;
         target.take(message, payload)?;
@@ -119,7 +120,7 @@ fn take_frames(target: &mut ServedTarget) -> Result<bool, String> {
 }
 
 impl TargetLink for TargetHost {
-    fn connect(&mut self, now: Instant) -> Result<(), String> {
+    fn connect(&mut self, now: Instant) -> Result<(), ReplicationError> {
         self.peer.connect(now)
     }
 
@@ -137,15 +138,15 @@ impl BlockTargetHost for TargetHost {
         &**self.workers.disks()
     }
 
-    fn marks_handed_over(&mut self) {
-        self.workers.disks().marks_handed_over();
+    fn dirty_regions_handed_over(&mut self) {
+        self.workers.disks().dirty_regions_handed_over();
     }
 
     fn caught_up(&mut self) {
         self.notes.take().iter().for_each(|notes| quarantine::end_duty(notes));
     }
 
-    fn verify(&mut self, seq: Seq, body: &[u8]) -> Result<Option<DiskExtent>, String> {
+    fn verify(&mut self, seq: Seq, body: &[u8]) -> Result<Option<DiskExtent>, ReplicationError> {
         let Some(question) = self.verification.take(body)? else { return Ok(None) };
         let block = verification::block_of(&question.item);
         self.held.insert(seq, question);

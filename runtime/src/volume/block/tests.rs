@@ -14,7 +14,7 @@ use std::{
 
 use havre_core::{
     config::module::BarrierAcknowledgement::{self, Durable, Received},
-    effect::{VolumeNews, VolumeRequest},
+    effect::{VolumeEvent, VolumeRequest},
     rng::Rng,
 };
 use havre_replication::blocks::{BlockGeometry, REGION_BYTES};
@@ -124,7 +124,7 @@ fn what_a_lone_primary_wrote_before_its_power_cut_is_copied_and_nothing_else() {
 
 #[test]
 fn a_flush_waits_for_the_order_to_go_on_alone_and_fails_at_a_fence() {
-    for order in [VolumeRequest::Solo { generation: generation(2) }, VolumeRequest::Fence] {
+    for command in [VolumeRequest::Standalone { generation: generation(2) }, VolumeRequest::Fence] {
         let [mut source, mut target] = pair(Received);
         target.catch_up(1);
         target.close();
@@ -133,8 +133,8 @@ fn a_flush_waits_for_the_order_to_go_on_alone_and_fails_at_a_fence() {
         let write = thread::spawn(move || disk.write_through(0, &blocks_of(9, 1)));
         until("the local write", || first_word(&source, 0, 0) == 9);
         assert!(!write.is_finished());
-        let goes_on = order != VolumeRequest::Fence;
-        source.order(order);
+        let goes_on = command != VolumeRequest::Fence;
+        source.command(command);
         assert_eq!(write.join().expect("it ends").is_ok(), goes_on);
         assert_eq!(reader.read(0, &mut [0; BLOCK_BYTES]).is_ok(), goes_on);
     }
@@ -165,7 +165,7 @@ fn a_full_disk_on_either_side_is_named_and_leaves_the_copies_equal() {
     source.hear("no room for");
     assert!(disk.write(1 << 20, &blocks_of(2, 2)).is_err(), "a hole stays");
     disk.write_through(0, &blocks_of(2, 1)).expect("it needs no room");
-    assert_eq!(source.news(), [], "the target stays in sync");
+    assert_eq!(source.event(), [], "the target stays in sync");
     source.disks()[0].state().is_full = false;
     target.disks()[1].state().is_full = true;
     source.initiator(1).write(0, &blocks_of(3, 1)).expect("a write");
@@ -203,10 +203,10 @@ fn an_image_from_a_backup_is_not_served_and_is_compared_whole() {
     source.initiator(1).write_through(SIZES[1] - BLOCK, &blocks_of(1, 1)).expect("a write");
     assert_equal(&source, &target);
     *target.disks()[1].state() = backup;
-    for order in
+    for command in
         [VolumeRequest::Prepare, VolumeRequest::Serve { generation: generation(2), held: false }]
     {
-        assert!(target.try_order(order).is_err_and(|text| text.contains("from a backup")));
+        assert!(target.try_command(command).is_err_and(|text| text.contains("from a backup")));
     }
     source.serve(2);
     target.catch_up(2);
@@ -223,7 +223,7 @@ fn a_backup_of_an_idle_disk_is_recognised_after_one_write_and_a_power_cut() {
     for (node, backup) in [&mut source, &mut target].into_iter().zip(backups) {
         node.reboot(&mut Rng::new(1));
         *node.disks()[0].state() = backup;
-        let said = node.try_order(VolumeRequest::Prepare);
+        let said = node.try_command(VolumeRequest::Prepare);
         assert!(said.is_err_and(|text| text.contains("from a backup")));
     }
 }
@@ -284,7 +284,8 @@ fn a_forced_primary_quarantines_only_an_image_with_changes_that_it_never_had() {
 fn what_keeps_a_disk_from_being_served_is_named() {
     let [mut source, target] = pair(Received);
     let refuses = |node: &TestNode, words: &str| {
-        let said = node.try_order(VolumeRequest::Serve { generation: generation(2), held: false });
+        let said =
+            node.try_command(VolumeRequest::Serve { generation: generation(2), held: false });
         assert!(said.as_ref().is_err_and(|text| text.contains(words)), "{said:?}");
     };
     refuses(&target, "run `havre volume");
@@ -307,16 +308,16 @@ fn the_iscsi_port_is_held_in_every_role_and_a_node_without_it_does_not_follow() 
     let follow = VolumeRequest::Follow {
         source: havre_core::ids::NodeId(0),
         generation: generation(1),
-        keep_aside: None,
+        quarantine_as: None,
         full: false,
     };
     let words = format!("TCP port {} is in use", target.settings.iscsi_port);
     for request in [VolumeRequest::Prepare, follow] {
-        let said = target.try_order(request);
+        let said = target.try_command(request);
         assert!(said.as_ref().is_err_and(|text| text.contains(&words)), "{said:?}");
     }
     drop(other);
-    target.order(VolumeRequest::Prepare);
+    target.command(VolumeRequest::Prepare);
     assert!(TcpListener::bind(address_of(&target)).is_err());
     target.catch_up(1);
     let mut initiator = std::net::TcpStream::connect(address_of(&target)).expect("it is held");
@@ -341,8 +342,8 @@ fn an_image_that_is_overwritten_in_use_is_noticed_and_not_served() {
     target.catch_up(1);
     *target.disks()[1].state() = backup;
     target.hear("replaced while it was in use");
-    assert!(target.try_order(VolumeRequest::Close { clean: true }).is_err());
-    let said = target.try_order(VolumeRequest::Serve { generation: generation(2), held: false });
+    assert!(target.try_command(VolumeRequest::Close { clean: true }).is_err());
+    let said = target.try_command(VolumeRequest::Serve { generation: generation(2), held: false });
     assert!(said.is_err_and(|text| text.contains("from a backup")));
 }
 
@@ -352,7 +353,7 @@ fn a_disk_that_was_left_out_is_neither_trusted_nor_overwritten() {
     node.restart_with(1);
     node.serve(2);
     node.restart_with(2);
-    assert!(node.try_order(VolumeRequest::Prepare).is_err_and(|text| text.contains("left out")));
+    assert!(node.try_command(VolumeRequest::Prepare).is_err_and(|text| text.contains("left out")));
     node.follow(3, None);
     node.hear("diverged");
 }

@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use havre_core::{
-    effect::{Outcome, StorageProbe, VolumeNews, VolumeRequest},
+    effect::{Outcome, StorageProbe, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId},
     status::StorageTarget,
@@ -45,15 +45,15 @@ impl BlockVolume {
     /// Starts idle: images are looked at only when an order needs them.
     pub fn start(
         settings: BlockSettings,
-    ) -> io::Result<(Self, mpsc::UnboundedReceiver<VolumeNews>)> {
+    ) -> io::Result<(Self, mpsc::UnboundedReceiver<VolumeEvent>)> {
         let was_serving = matches!(DiskAccess::read(&settings.notes), Ok(Some(_)));
         let waker = Arc::new(LoopWaker::new()?);
-        let ((control, orders), (news, receiver)) = (channel(), mpsc::unbounded_channel());
+        let ((control, commands), (event, receiver)) = (channel(), mpsc::unbounded_channel());
         let thread = std::thread::Builder::new().name(format!("havre-{}", settings.module));
         let (module, images) = (settings.module, settings.images.as_slice().into());
         let free_bytes = settings.system.free_bytes;
-        let roles = BlockRoles::new(settings, Arc::clone(&waker), news);
-        let thread = Some((control, thread.spawn(move || run(roles, &orders))?));
+        let roles = BlockRoles::new(settings, Arc::clone(&waker), event);
+        let thread = Some((control, thread.spawn(move || run(roles, &commands))?));
         Ok((Self { module, images, free_bytes, was_serving, waker, thread }, receiver))
     }
 
@@ -63,12 +63,12 @@ impl BlockVolume {
         let (volume, _) = Self::start(settings)?;
         let generation =
             Generation { number: 1, creator: NodeId(0), nonce: 0, origin: Origin::Forced };
-        volume.order_and_wait(VolumeRequest::Serve { generation, held: false })?;
+        volume.send_command_and_wait(VolumeRequest::Serve { generation, held: false })?;
         Ok((volume, DiskAccess::read(&notes)?.context("the disk's secret was removed")?))
     }
 
     /// For threads outside the async runtime.
-    pub fn order_and_wait(&self, request: VolumeRequest) -> Result<()> {
+    pub fn send_command_and_wait(&self, request: VolumeRequest) -> Result<()> {
         match self.send(request).blocking_recv().unwrap_or_else(ended) {
             Outcome::Failed(text) | Outcome::Foreign(text) => bail!(text),
             _ => Ok(()),
@@ -91,7 +91,7 @@ fn ended(_: oneshot::error::RecvError) -> Outcome {
 }
 
 impl DataPath for BlockVolume {
-    async fn order(&self, request: VolumeRequest) -> Outcome {
+    async fn command(&self, request: VolumeRequest) -> Outcome {
         let VolumeRequest::Probe(StorageProbe { target: StorageTarget::DataDisk, max_age }) =
             request
         else {
@@ -127,11 +127,11 @@ impl Drop for BlockVolume {
     }
 }
 
-fn run(mut roles: BlockRoles, orders: &Receiver<BlockOrder>) {
+fn run(mut roles: BlockRoles, commands: &Receiver<BlockOrder>) {
     let mut idle = IdlePolling::default();
     loop {
         let now = roles.now();
-        match orders.try_recv() {
+        match commands.try_recv() {
             Ok((request, asker)) => roles.command(request, asker),
             Err(TryRecvError::Disconnected) => return,
             Err(TryRecvError::Empty) if roles.turn(now) => idle.active(now),

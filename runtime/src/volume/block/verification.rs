@@ -3,11 +3,11 @@
 use std::{io, ops::Range, sync::Arc};
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     replication::{item::BLOCK_BYTES as DIGEST_BLOCK_BYTES, record::Location},
 };
 use havre_replication::{
-    blocks::{BlockDisks as _, BlockGeometry, REGION_BYTES, mark_of},
+    blocks::{BlockDisks as _, BlockGeometry, REGION_BYTES, dirty_region_of},
     verify::{
         CopyDifference, CopyReader, ItemDescription, VerifiedItem, VerifyQuestion, block_digests,
     },
@@ -17,7 +17,7 @@ use super::{
     BlockBuffer, BlockSettings, DiskExtent, DiskImage, TRANSFER_BYTES_MAX, disks::ModuleDisks,
     quarantine, waker::LoopWaker,
 };
-use crate::volume::verification::{OrderedRepair, VerificationSetup, known_results};
+use crate::volume::verification::{RequestedRepair, VerificationSetup, known_results};
 
 /// The quarantine folder of a resync that is no repair.
 const KNOWN_FOLDER: &str = "known-differences";
@@ -81,16 +81,17 @@ impl CopyReader for ModuleDisks {
 /// Saves the regions that are known to differ, because the resync may overwrite their only good
 /// version, and marks those that an administrator wants repaired. Returns a warning for each region
 /// for which that fails.
-pub(super) fn before_resync(settings: &BlockSettings, disks: &ModuleDisks) -> Vec<VolumeNews> {
-    let (differences, repair) = match OrderedRepair::take(&settings.notes) {
-        Some(OrderedRepair { differences, folder }) => (differences, Some(folder)),
+pub(super) fn before_resync(settings: &BlockSettings, disks: &ModuleDisks) -> Vec<VolumeEvent> {
+    let (differences, repair) = match RequestedRepair::take(&settings.notes) {
+        Some(RequestedRepair { differences, folder }) => (differences, Some(folder)),
         None => (known_results(&settings.notes).differences(), None),
     };
     let failed = |difference: &CopyDifference| {
         let (disk, region) = (difference.place.root, difference.offset? / REGION_BYTES);
-        let region = (region < disks.regions(disk)).then(|| disks.extent_of(mark_of(disk, region)));
+        let region =
+            (region < disks.regions(disk)).then(|| disks.extent_of(dirty_region_of(disk, region)));
         let error = save(disks, region?, repair.as_deref()).err()?;
-        Some(OrderedRepair::failure(&settings.images, difference, error))
+        Some(RequestedRepair::failure(&settings.images, difference, error))
     };
     differences.iter().filter_map(failed).collect()
 }

@@ -39,8 +39,10 @@ pub(super) fn perform(
         DiskWork::Hold(_) => Ok(()),
         DiskWork::Flush { disk } => disks.image(disk).flush(),
         DiskWork::FlushAll => disks.images().iter().try_for_each(DiskImage::flush),
-        DiskWork::Mark(ref marks) | DiskWork::MarkFirst(ref marks) => disks.mark(marks),
-        DiskWork::Unmark(ref marks) => disks.unmark(marks),
+        DiskWork::Mark(ref dirty_regions) | DiskWork::LogIntentFirst(ref dirty_regions) => {
+            disks.mark(dirty_regions)
+        }
+        DiskWork::Unmark(ref dirty_regions) => disks.unmark(dirty_regions),
         DiskWork::CheckLabels => disks.check_in_place(),
         DiskWork::RenewLabels | DiskWork::RenewLabelsFirst => disks.renew_labels(ImageUse::InUse),
     };

@@ -12,7 +12,8 @@ use super::*;
 use crate::volume::testkit::until;
 
 fn hello() -> Vec<u8> {
-    let generation = Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Solo };
+    let generation =
+        Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Standalone };
     let (protocol, module) = (STREAM_PROTOCOL, ModuleId(1));
     let hello = StreamHello { protocol, module, signature: 7, generation, resume: None };
     let mut bytes = Vec::new();
@@ -33,7 +34,7 @@ fn the_target_comes_in_while_others_fill_the_door_and_go_on_knocking() {
         peer.look();
         assert!(peer.receive(Instant::ZERO).is_none());
     }
-    assert!(peer.strangers.len() <= 64, "{} wait", peer.strangers.len());
+    assert!(peer.outsiders.len() <= 64, "{} wait", peer.outsiders.len());
     let mut target = knock();
     silent.extend((0..5).map(|_| knock()));
     target.write_all(&hello()).expect("taken");

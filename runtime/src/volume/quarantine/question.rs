@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::terminal::bytes;
 
-/// The command that answers a question. Every question's text contains it.
-pub const CONFIRM_COMMAND: &str = "havre quarantine confirm";
+/// The command that answers a question. Older releases recognise a question by it.
+const CONFIRM_COMMAND: &str = "havre quarantine confirm";
 
 /// Why a secondary does not let its copy be replaced without a confirmation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

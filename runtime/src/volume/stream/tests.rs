@@ -10,7 +10,7 @@ use rustls::{
 };
 
 use super::*;
-use crate::volume::testkit::{PATIENCE, until};
+use crate::volume::testkit::{WAIT_LIMIT, until};
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
@@ -72,7 +72,7 @@ fn drive(
     b: &mut StreamConnection,
     done: impl Fn(&StreamConnection, &StreamConnection) -> bool,
 ) -> io::Result<()> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_LIMIT;
     while Instant::now() < end {
         a.flush()?;
         b.flush()?;

@@ -1,6 +1,6 @@
 //! The client's requests about the verification of a module's copies.
 
-use super::{VerificationReport, VerifyOrder};
+use super::{VerificationReport, VerifyCommand};
 use crate::api::client::{AdminClient, ClientError};
 
 impl AdminClient {
@@ -8,12 +8,12 @@ impl AdminClient {
         self.get(&format!("/api/v1/modules/{module}/verification")).await
     }
 
-    pub async fn order_verification(
+    pub async fn command_verification(
         &self,
         module: &str,
-        order: VerifyOrder,
+        command: VerifyCommand,
     ) -> Result<(), ClientError> {
-        let path = format!("/api/v1/modules/{module}/verification?order={}", order.word());
+        let path = format!("/api/v1/modules/{module}/verification?order={}", command.word());
         self.post(&path, &()).await
     }
 }

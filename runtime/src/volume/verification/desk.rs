@@ -11,6 +11,7 @@ use std::{
     task::Waker,
 };
 
+use havre_core::status::{Refusal, RefusalCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::oneshot;
@@ -20,30 +21,35 @@ use super::VerificationReport;
 /// The desks of the data paths that have a role, by their folders in the state directory.
 static DESKS: Mutex<Vec<(PathBuf, Weak<VerificationDesk>)>> = Mutex::new(Vec::new());
 
-const NOT_PRIMARY: &str = "this node is not the primary: give the command there";
+fn not_primary() -> Refusal {
+    Refusal::new(
+        RefusalCode::PrimaryElsewhere,
+        "this node is not the primary: give the command there",
+    )
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum VerifyOrder {
+pub enum VerifyCommand {
     /// Begins a run, or brings the one that is under way to full speed.
     Start,
     Stop,
     Repair,
 }
 
-impl VerifyOrder {
+impl VerifyCommand {
     pub const fn word(self) -> &'static str {
         ["start", "stop", "repair"][self as usize]
     }
 }
 
-pub(super) type OrderReply = oneshot::Sender<Result<(), String>>;
+pub(super) type CommandReply = oneshot::Sender<Result<(), Refusal>>;
 
 #[derive(Debug)]
 pub(super) struct VerificationDesk {
     report: Mutex<VerificationReport>,
-    orders: Mutex<Vec<(VerifyOrder, OrderReply)>>,
-    has_orders: AtomicBool,
+    commands: Mutex<Vec<(VerifyCommand, CommandReply)>>,
+    has_commands: AtomicBool,
     waker: Waker,
 }
 
@@ -53,8 +59,8 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl VerificationDesk {
     pub(super) fn open(folder: &Path, report: VerificationReport, waker: Waker) -> Arc<Self> {
-        let (report, orders, has_orders) = (Mutex::new(report), Mutex::default(), false.into());
-        let desk = Arc::new(Self { report, orders, has_orders, waker });
+        let (report, commands, has_commands) = (Mutex::new(report), Mutex::default(), false.into());
+        let desk = Arc::new(Self { report, commands, has_commands, waker });
         let mut desks = lock(&DESKS);
         desks.retain(|(known, desk)| known != folder && desk.strong_count() > 0);
         desks.push((folder.to_owned(), Arc::downgrade(&desk)));
@@ -69,12 +75,12 @@ impl VerificationDesk {
         *lock(&self.report) = report;
     }
 
-    pub(super) fn take_orders(&self) -> Vec<(VerifyOrder, OrderReply)> {
-        if !self.has_orders.load(Ordering::Acquire) {
+    pub(super) fn take_commands(&self) -> Vec<(VerifyCommand, CommandReply)> {
+        if !self.has_commands.load(Ordering::Acquire) {
             return Vec::new();
         }
-        self.has_orders.store(false, Ordering::Release);
-        std::mem::take(&mut lock(&self.orders))
+        self.has_commands.store(false, Ordering::Release);
+        std::mem::take(&mut lock(&self.commands))
     }
 }
 
@@ -84,14 +90,14 @@ pub fn report_of(folder: &Path) -> Option<VerificationReport> {
 }
 
 /// The report shows the order's effect when this returns. Fails with the reason for a refusal.
-pub async fn give_order(folder: &Path, order: VerifyOrder) -> Result<(), String> {
+pub async fn give_command(folder: &Path, command: VerifyCommand) -> Result<(), Refusal> {
     let (reply, taken) = oneshot::channel();
     {
         let desk = VerificationDesk::of(folder).filter(|desk| lock(&desk.report).is_primary);
-        let desk = desk.ok_or(NOT_PRIMARY)?;
-        lock(&desk.orders).push((order, reply));
-        desk.has_orders.store(true, Ordering::Release);
+        let desk = desk.ok_or_else(not_primary)?;
+        lock(&desk.commands).push((command, reply));
+        desk.has_commands.store(true, Ordering::Release);
         desk.waker.wake_by_ref();
     }
-    taken.await.map_err(|_| NOT_PRIMARY)?
+    taken.await.map_err(|_| not_primary())?
 }

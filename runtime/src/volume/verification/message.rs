@@ -1,8 +1,9 @@
 //! What the two halves of a verification say to each other, and what both store.
 
-use havre_core::replication::stream::HEADER_BYTES_MAX;
-use havre_replication::verify::{
-    CopyDifference, ItemDescription, VerifyQuestion, walk::VerifyProgress,
+use havre_core::replication::{StoreFailure, stream::HEADER_BYTES_MAX};
+use havre_replication::{
+    ReplicationError,
+    verify::{CopyDifference, ItemDescription, VerifyQuestion, walk::VerifyProgress},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -48,16 +49,18 @@ pub(super) enum VerifyReply {
         description: ItemDescription,
     },
     /// Whether the order to repair is durable.
-    RepairNoted(Result<(), String>),
+    RepairNoted(Result<(), StoreFailure>),
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
     bincode::serde::encode_to_vec(message, format()).expect("it has no type that bincode refuses")
 }
 
-pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ReplicationError> {
     let decoded = bincode::serde::decode_from_slice(body, format());
-    decoded.map(|(message, _)| message).map_err(|error| format!("verification: {error}"))
+    decoded
+        .map(|(message, _)| message)
+        .map_err(|error| ReplicationError::Verification(error.into()))
 }
 
 /// The limit counts decoded memory, which is more than the bytes on the wire.
@@ -92,7 +95,7 @@ mod tests {
         ];
         for (request, bytes) in requests {
             assert_eq!(encode(&request), bytes);
-            assert_eq!(decode(bytes), Ok(request));
+            assert_eq!(decode(bytes).ok(), Some(request));
         }
         let reply = VerifyReply::Described { number: 7, description: ItemDescription::Absent };
         assert_eq!(encode(&reply), b"\0\x07\0");

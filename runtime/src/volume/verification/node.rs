@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use havre_core::effect::VolumeNews;
+use havre_core::{effect::VolumeEvent, replication::StoreFailure};
 use havre_replication::verify::{
     CopyDifference, CopyReader, ItemDescription, VerifiedItem, walk::VerifyProgress,
 };
@@ -37,7 +37,7 @@ pub(super) struct VerifyingNode {
     /// With two, one hashes while the other waits for the disk.
     readers: [HelperThread<(u64, ItemDescription)>; 2],
     reads: usize,
-    pub(super) writer: HelperThread<Result<(), String>>,
+    pub(super) writer: HelperThread<Result<(), StoreFailure>>,
     pub(super) setup: VerificationSetup,
     pub(super) desk: Arc<VerificationDesk>,
     /// The number of differences that the control loop knows of.
@@ -117,10 +117,14 @@ impl VerifyingNode {
     }
 
     /// What the control loop is to be told, if anything.
-    pub(super) fn news(&mut self, differences: usize, note: Option<String>) -> Option<VolumeNews> {
+    pub(super) fn event(
+        &mut self,
+        differences: usize,
+        note: Option<String>,
+    ) -> Option<VolumeEvent> {
         let is_new = std::mem::replace(&mut self.told, differences) != differences;
         let differences = differences as u32;
-        (is_new || note.is_some()).then_some(VolumeNews::Verification { differences, note })
+        (is_new || note.is_some()).then_some(VolumeEvent::Verification { differences, note })
     }
 }
 

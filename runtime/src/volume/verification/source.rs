@@ -12,12 +12,14 @@ use std::{
 };
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     generation::Generation,
     replication::{source::SynchronisedStream, stream::STREAM_PROTOCOL_VERIFY},
+    status::{Refusal, RefusalCode},
     time::Instant,
 };
 use havre_replication::{
+    ReplicationError,
     files::geometry::FileGeometry,
     verify::{
         CopySide, DifferenceKind, VerifiedItem,
@@ -26,7 +28,7 @@ use havre_replication::{
 };
 
 use super::{
-    OrderedRepair, VerificationActivity, VerificationSetup, VerifyOrder,
+    RequestedRepair, VerificationActivity, VerificationSetup, VerifyCommand,
     message::{VerificationRecord, VerifyReply, VerifyRequest, decode, encode},
     node::VerifyingNode,
 };
@@ -55,7 +57,7 @@ pub enum VerificationStep {
     },
     /// Ends the stream for this reason, so that the secondary is resynchronised.
     Resync(String),
-    News(VolumeNews),
+    Event(VolumeEvent),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +95,7 @@ fn wall_ms() -> u64 {
 impl SourceVerification {
     pub fn new(setup: VerificationSetup) -> Self {
         // This copy is the reference from now on.
-        drop(OrderedRepair::take(&setup.folder));
+        drop(RequestedRepair::take(&setup.folder));
         let counter = HelperThread::new("havre-measure", setup.waker.clone());
         let (node, mut record) = VerifyingNode::new(setup);
         let verifier =
@@ -125,8 +127,8 @@ impl SourceVerification {
         if stream != self.stream {
             self.stream_changed(stream);
         }
-        for (order, reply) in self.node.desk.take_orders() {
-            let done = self.obey(order);
+        for (command, reply) in self.node.desk.take_commands() {
+            let done = self.obey(command);
             self.publish(None);
             // Whoever has asked may have gone away.
             let _ = reply.send(done);
@@ -184,7 +186,7 @@ impl SourceVerification {
     }
 
     /// Takes the body of a `ToSource::Verified`. Fails if the secondary has broken the protocol.
-    pub fn answered(&mut self, now: Instant, body: &[u8]) -> Result<(), String> {
+    pub fn answered(&mut self, now: Instant, body: &[u8]) -> Result<(), ReplicationError> {
         self.now = now;
         match (decode(body)?, self.stream) {
             (VerifyReply::Described { number, description }, _) => {
@@ -222,7 +224,7 @@ impl SourceVerification {
     fn stream_changed(&mut self, stream: Option<SynchronisedStream>) {
         self.stream = stream;
         self.verifier.interrupt();
-        self.steps.retain(|step| matches!(step, VerificationStep::News(_)));
+        self.steps.retain(|step| matches!(step, VerificationStep::Event(_)));
         let Some(SynchronisedStream { generation, .. }) = stream else {
             self.publish(None);
             return;
@@ -256,12 +258,12 @@ impl SourceVerification {
         self.publish(None);
     }
 
-    fn obey(&mut self, order: VerifyOrder) -> Result<(), String> {
+    fn obey(&mut self, command: VerifyCommand) -> Result<(), Refusal> {
         let differences = self.verifier.progress().differences();
         let is_primary_damaged =
             differences.iter().any(|found| found.kind == DifferenceKind::UnreadableOnPrimary);
-        let refusal = match order {
-            VerifyOrder::Stop => {
+        let refusal = match command {
+            VerifyCommand::Stop => {
                 let was_active = self.repair.take().is_some() || self.verifier.is_running();
                 self.verifier.stop();
                 self.end(was_active.then(|| "verification was stopped".to_owned()));
@@ -270,27 +272,32 @@ impl SourceVerification {
             _ if self.repair.is_some() => return Ok(()),
             _ if self.stream.is_none() => "the secondary is not in sync: wait for SECOND Ready",
             _ if !self.is_supported() => "the secondary runs an older release: update it first",
-            VerifyOrder::Start if self.verifier.is_running() => {
+            VerifyCommand::Start if self.verifier.is_running() => {
                 self.record.is_urgent = true;
                 return Ok(());
             }
-            VerifyOrder::Start => {
+            VerifyCommand::Start => {
                 self.start(true);
                 return Ok(());
             }
-            VerifyOrder::Repair if differences.is_empty() => "no difference is known",
-            VerifyOrder::Repair if is_primary_damaged => {
+            VerifyCommand::Repair if differences.is_empty() => "no difference is known",
+            VerifyCommand::Repair if is_primary_damaged => {
                 "the primary cannot read its own copy: switch over with `havre swap`, then verify \
                  and repair again"
             }
-            VerifyOrder::Repair => {
+            VerifyCommand::Repair => {
                 self.verifier.stop();
                 self.repair = Some(RepairStage::Sent);
                 self.ship(&VerifyRequest::Repair(differences));
                 return Ok(());
             }
         };
-        Err(refusal.to_owned())
+        let code = if self.stream.is_none() {
+            RefusalCode::SecondaryNotInSync
+        } else {
+            RefusalCode::Conflict
+        };
+        Err(Refusal::new(code, refusal))
     }
 
     fn start(&mut self, is_urgent: bool) {
@@ -335,11 +342,11 @@ impl SourceVerification {
             self.end(Some(result_in_words(self.verifier.progress())));
         } else if was_running && self.now >= self.publish_at {
             // A new difference is news, which the secondary must have before any failover.
-            let has_news = self.publish(None);
-            if has_news {
+            let has_event = self.publish(None);
+            if has_event {
                 self.tell_results();
             }
-            if has_news || self.now >= self.save_at {
+            if has_event || self.now >= self.save_at {
                 self.save();
             }
         }
@@ -372,9 +379,9 @@ impl SourceVerification {
             true if self.record.is_urgent => VerificationActivity::Running,
             true => VerificationActivity::RunningSlowly,
         };
-        let news = self.node.news(report.differences.len(), note);
+        let event = self.node.event(report.differences.len(), note);
         self.node.desk.publish(report);
-        news.map(|news| self.steps.push_back(VerificationStep::News(news))).is_some()
+        event.map(|event| self.steps.push_back(VerificationStep::Event(event))).is_some()
     }
 }
 

@@ -6,8 +6,14 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use havre_core::{effect::VolumeNews, replication::stream::ToSource};
-use havre_replication::verify::{CopyDifference, VerifiedItem, VerifyQuestion};
+use havre_core::{
+    effect::VolumeEvent,
+    replication::{StoreFailure, stream::ToSource},
+};
+use havre_replication::{
+    ReplicationError,
+    verify::{CopyDifference, VerifiedItem, VerifyQuestion},
+};
 
 use super::{
     VerificationSetup,
@@ -29,30 +35,32 @@ pub struct TargetVerification {
     node: VerifyingNode,
     record: VerificationRecord,
     /// What the control loop is to be told.
-    pub news: Option<VolumeNews>,
+    pub event: Option<VolumeEvent>,
 }
 
 impl TargetVerification {
     pub fn new(setup: VerificationSetup) -> Self {
         let (node, record) = VerifyingNode::new(setup);
-        let mut verification = Self { node, record, news: None };
+        let mut verification = Self { node, record, event: None };
         verification.publish();
         verification
     }
 
     fn publish(&mut self) {
         let report = self.node.report(&self.record);
-        self.news = self.node.news(report.differences.len(), None).or(self.news.take());
+        self.event = self.node.event(report.differences.len(), None).or(self.event.take());
         self.node.desk.publish(report);
     }
 
     /// Takes the body of an element. Fails if the primary has broken the protocol.
-    pub fn take(&mut self, body: &[u8]) -> Result<Option<ExactQuestion>, String> {
-        const MALFORMED: &str = "verification: a path leads out of the replicated directory";
+    pub fn take(&mut self, body: &[u8]) -> Result<Option<ExactQuestion>, ReplicationError> {
+        const MALFORMED: ReplicationError = ReplicationError::Protocol(
+            "verification: a path leads out of the replicated directory",
+        );
         match decode(body)? {
             VerifyRequest::Describe { number, question: VerifyQuestion { item, is_exact } } => {
                 if !item.is_well_formed() {
-                    return Err(MALFORMED.to_owned());
+                    return Err(MALFORMED);
                 } else if is_exact {
                     return Ok(Some(ExactQuestion { number, item }));
                 }
@@ -68,7 +76,7 @@ impl TargetVerification {
                 differences.iter().try_for_each(|it| it.place.check()).map_err(|_| MALFORMED)?;
                 let records = QuarantineRecords::at(&self.node.setup.folder);
                 self.node.writer.run(move |results| {
-                    let noted = records.write(REPAIR, &differences).map_err(|it| it.to_string());
+                    let noted = records.write(REPAIR, &differences).map_err(StoreFailure::of);
                     // The role may have ended meanwhile.
                     let _ = results.send(noted);
                 });
@@ -96,13 +104,13 @@ impl TargetVerification {
 /// The differences that an administrator wants repaired. A data path takes them when it begins to
 /// follow, because the copy is on record as inconsistent then.
 #[derive(Debug)]
-pub struct OrderedRepair {
+pub struct RequestedRepair {
     pub differences: Vec<CopyDifference>,
     /// The name of its quarantine folder.
     pub folder: String,
 }
 
-impl OrderedRepair {
+impl RequestedRepair {
     /// Removes the order, so that it is tried once. If the attempt is interrupted, the run that
     /// follows the resync reports what still differs.
     pub fn take(folder: &Path) -> Option<Self> {
@@ -117,7 +125,7 @@ impl OrderedRepair {
         roots: &[PathBuf],
         difference: &CopyDifference,
         why: impl Display,
-    ) -> VolumeNews {
-        VolumeNews::Warning(format!("{} cannot be quarantined: {why}", path_of(roots, difference)))
+    ) -> VolumeEvent {
+        VolumeEvent::Warning(format!("{} cannot be quarantined: {why}", path_of(roots, difference)))
     }
 }

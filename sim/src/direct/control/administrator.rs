@@ -1,7 +1,7 @@
 //! What an administrator does once all faults are over.
 
 use havre_core::{
-    effect::ModuleOrder,
+    effect::ModuleCommand,
     generation::CopyState,
     status::{Phase, State, WaitReason},
 };
@@ -34,8 +34,8 @@ impl DirectEngine<'_> {
         };
         let alike = nodes.iter().filter(|host| whole(host)).count() != 1;
         if alike && nodes.iter().all(asks) {
-            let order = ModuleOrder::Prim { full_resync: false, force: false };
-            self.works(nodes[0], MachineInput::Order(order));
+            let command = ModuleCommand::Prim { full_resync: false, force: false };
+            self.works(nodes[0], MachineInput::Command(command));
         }
         if self.plan.replaces_data() {
             self.choose_if_lost(&nodes);
@@ -56,8 +56,8 @@ impl DirectEngine<'_> {
         self.control.stuck = if waits.contains(&None) { 0 } else { self.control.stuck + 1 };
         if self.control.stuck == STUCK_LOOKS {
             let whole = waits.iter().position(|w| !matches!(w, Some(WaitReason::Volume(_))));
-            let order = ModuleOrder::Prim { full_resync: false, force: true };
-            self.works(nodes[whole.unwrap_or(0)], MachineInput::Order(order));
+            let command = ModuleCommand::Prim { full_resync: false, force: true };
+            self.works(nodes[whole.unwrap_or(0)], MachineInput::Command(command));
         }
     }
 
@@ -65,7 +65,7 @@ impl DirectEngine<'_> {
     /// later.
     pub(in crate::direct) fn start_if_stopped(&mut self, host: HostId) {
         if self.shows(host, State::Stop, None) {
-            self.works(host, MachineInput::Order(ModuleOrder::Start));
+            self.works(host, MachineInput::Command(ModuleCommand::Start));
         } else if !self.control.settled {
             self.at(self.now.plus_micros(STOPPED_LOOK_US), SimulatedEvent::StartIfStopped(host));
         }

@@ -1,5 +1,6 @@
 //! The primary: carries out the actions of the source's machine at once.
 
+use havre_core::replication::StoreFailure;
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -7,15 +8,15 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, WriteMode},
-    effect::VolumeNews,
+    effect::VolumeEvent,
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId, OpId, Seq},
     replication::{
-        intent::{BatchId, Intent, MarkId, MarkSet},
+        intent::{BatchId, DirtyRegionId, DirtyRegionSet, Intent},
         item::{ResyncStep, StepAnswer},
         source::{
-            ApplyOutcome, PeerInput, ReplicationSource, RequestTicket, RequestVerdict, ResyncInput,
-            SourceConfig, SourceInput, SourceMode, SourceOrder, SourceRequestKind,
+            ApplyOutcome, PeerInput, ReplicationSource, RequestDisposition, RequestTicket,
+            ResyncInput, SourceCommand, SourceConfig, SourceInput, SourceMode, SourceRequestKind,
         },
         stream::{ItemKey, StreamElement, ToSource, ToTarget},
     },
@@ -24,6 +25,7 @@ use havre_core::{
     time::Instant,
 };
 use havre_replication::{
+    ReplicationError,
     driver::{SourceDriver, SourceDriverState, SourceLink},
     files::{
         history::CopyOrder,
@@ -56,8 +58,8 @@ pub(super) const CONFIG: SourceConfig = SourceConfig {
 
 /// Items that are copied in one go.
 pub(super) struct CopyBatch {
-    pub(super) items: Vec<MarkId>,
-    pub(super) orders: Vec<CopyOrder>,
+    pub(super) items: Vec<DirtyRegionId>,
+    pub(super) commands: Vec<CopyOrder>,
     pub(super) hints: Vec<ResyncStep>,
 }
 
@@ -67,7 +69,7 @@ pub(super) struct Primary {
     now: Instant,
     application: SimulatedApplication,
     files: FileSource,
-    calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, MarkSet)>,
+    calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, DirtyRegionSet)>,
     last_ticket: u32,
     /// The version of the stream, while the secondary is connected.
     protocol: Option<u16>,
@@ -76,7 +78,7 @@ pub(super) struct Primary {
     /// Grows whenever a resync ends or is given up.
     round: u64,
     resync: Option<ResyncSource>,
-    due: Vec<(MarkId, CopyOrder)>,
+    due: Vec<(DirtyRegionId, CopyOrder)>,
     step: (Vec<u8>, Vec<u8>),
     answer: Option<StepAnswer>,
 }
@@ -84,7 +86,7 @@ pub(super) struct Primary {
 impl Primary {
     pub(super) fn new(node: FileNode, round: u64) -> Self {
         let (dirty, places) = (node.dirty_set(), node.places());
-        let intent = Intent::recovered(dirty.marks());
+        let intent = Intent::recovered(dirty.dirty_regions());
         let machine = ReplicationSource::new(CONFIG, GENERATION, intent, Rng::new(round));
         Self {
             state: SourceDriverState::new(machine),
@@ -119,7 +121,7 @@ impl Primary {
     }
 
     pub(super) const fn is_alone(&self) -> bool {
-        matches!(self.mode(), SourceMode::Solo | SourceMode::Orphaned)
+        matches!(self.mode(), SourceMode::Standalone | SourceMode::PeerLost)
     }
 
     pub(super) const fn round(&self) -> u64 {
@@ -128,7 +130,7 @@ impl Primary {
 
     pub(super) fn last_loss(&self) -> &str {
         let reason = self.state.reports.events.iter().rev().find_map(|event| match event {
-            VolumeNews::PeerLost { reason } => Some(reason.as_str()),
+            VolumeEvent::PeerLost { reason } => Some(reason.as_str()),
             _ => None,
         });
         reason.unwrap_or_default()
@@ -143,7 +145,10 @@ impl Primary {
     }
 
     pub(super) fn mark_everything(&mut self) {
-        self.input(SourceInput::Marked { marks: vec![MarkId::EVERYTHING], reason: String::new() });
+        self.input(SourceInput::Marked {
+            dirty_regions: vec![DirtyRegionId::EVERYTHING],
+            reason: String::new(),
+        });
     }
 
     pub(super) fn lose_secondary(&mut self, reason: &str) {
@@ -152,12 +157,21 @@ impl Primary {
 
     pub(super) fn go_on_alone(&mut self) {
         self.lose_secondary("the secondary has left");
-        self.input(SourceInput::Order { op: OpId(1), order: SourceOrder::Solo(GENERATION) });
+        self.input(SourceInput::Command {
+            op: OpId(1),
+            command: SourceCommand::Standalone(GENERATION),
+        });
     }
 
     pub(super) fn admit(&mut self) {
-        self.input(SourceInput::Order { op: OpId(1), order: SourceOrder::Solo(GENERATION) });
-        self.input(SourceInput::Order { op: OpId(1), order: SourceOrder::Admit { full: false } });
+        self.input(SourceInput::Command {
+            op: OpId(1),
+            command: SourceCommand::Standalone(GENERATION),
+        });
+        self.input(SourceInput::Command {
+            op: OpId(1),
+            command: SourceCommand::Admit { full: false },
+        });
     }
 
     pub(super) fn wait_for_checkpoint(&mut self) {
@@ -185,7 +199,7 @@ impl Primary {
         let change = self.files.request(machine, &mut self.application, call.operation(), kind);
         self.last_ticket += 1;
         let ticket = RequestTicket(self.last_ticket);
-        self.calls.insert(ticket, (step.clone(), call, change.marks));
+        self.calls.insert(ticket, (step.clone(), call, change.dirty_regions));
         self.input(SourceInput::Submit { ticket, change });
         true
     }
@@ -217,16 +231,16 @@ impl Primary {
 
     /// What the machine has ordered to be copied, and who copies it.
     pub(super) fn next_batch(&mut self) -> Option<(ResyncSource, CopyBatch)> {
-        let (items, orders): (Vec<_>, Vec<_>) = self.due.drain(..).unzip();
+        let (items, commands): (Vec<_>, Vec<_>) = self.due.drain(..).unzip();
         items.first()?;
         let hints = if self.resync.is_none() { self.files.dirty.hints() } else { Vec::new() };
         let protocol = self.protocol?;
         let new =
             || ResyncSource::new(self.files.places.clone(), self.files.history.counter(), protocol);
-        Some((self.resync.take().unwrap_or_else(new), CopyBatch { items, orders, hints }))
+        Some((self.resync.take().unwrap_or_else(new), CopyBatch { items, commands, hints }))
     }
 
-    pub(super) fn ship_step(&mut self, item: MarkId, step: &ResyncStep, payload: Vec<u8>) {
+    pub(super) fn ship_step(&mut self, item: DirtyRegionId, step: &ResyncStep, payload: Vec<u8>) {
         let bytes = payload.len() as u32;
         self.step = (step.encode(), payload);
         self.input(SourceInput::Resync(ResyncInput::Step { item, bytes }));
@@ -235,7 +249,7 @@ impl Primary {
     pub(super) fn batch_ended(
         &mut self,
         source: ResyncSource,
-        items: &[MarkId],
+        items: &[DirtyRegionId],
         copied: Result<CopyTally, CopyStop>,
     ) {
         self.resync = Some(source);
@@ -252,7 +266,7 @@ impl Primary {
 }
 
 impl SourceLink for Primary {
-    fn listen(&mut self) -> Result<(), String> {
+    fn listen(&mut self) -> Result<(), ReplicationError> {
         Ok(())
     }
 
@@ -287,33 +301,40 @@ impl SourceDriver for Primary {
         self.now
     }
 
-    fn key_of(&self, mark: MarkId) -> Option<ItemKey> {
-        self.files.key_of(mark)
+    fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey> {
+        self.files.key_of(dirty_region)
     }
 
-    fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String> {
-        self.files.marks_of_target(items)
+    fn dirty_regions_of_target(
+        &mut self,
+        items: &[ItemKey],
+    ) -> Result<Vec<DirtyRegionId>, ReplicationError> {
+        self.files.dirty_regions_of_target(items)
     }
 
-    fn persist_marks(&mut self, batch: BatchId, marks: Vec<MarkId>) {
-        let result = self.files.dirty.persist(&marks);
-        self.tell(SourceInput::MarksPersisted { batch, result });
+    fn persist_dirty_regions(&mut self, batch: BatchId, dirty_regions: Vec<DirtyRegionId>) {
+        let result = self.files.dirty.persist(&dirty_regions);
+        self.tell(SourceInput::DirtyRegionsPersisted {
+            batch,
+            result: result.map_err(StoreFailure::of),
+        });
     }
 
-    fn clear_marks(&mut self, marks: Vec<MarkId>) {
-        marks.iter().for_each(|mark| self.files.history.forget(*mark));
-        self.files.dirty.clear_now(&marks);
+    fn clear_dirty_regions(&mut self, dirty_regions: Vec<DirtyRegionId>) {
+        dirty_regions.iter().for_each(|dirty_region| self.files.history.forget(*dirty_region));
+        self.files.dirty.clear_now(&dirty_regions);
     }
 
     fn apply(&mut self, ticket: RequestTicket) {
-        let (_, call, marks) = &self.calls[&ticket];
+        let (_, call, dirty_regions) = &self.calls[&ticket];
         let operation = call.operation();
         if self.state.machine.ships() {
             self.files.before_shipped_change(ticket, operation, &mut self.application);
         }
         let done = self.application.apply(call).ok();
         let (changes, modified) = (done.map(|_| &call.changes[..]), done.flatten());
-        let change = AppliedChange { ticket, marks: *marks, operation, changes, modified };
+        let change =
+            AppliedChange { ticket, dirty_regions: *dirty_regions, operation, changes, modified };
         self.files.applied(&self.state.machine, change);
         let applied = if done.is_some() { ApplyOutcome::Changed } else { ApplyOutcome::Refused };
         self.tell(SourceInput::Applied { ticket, applied });
@@ -334,7 +355,7 @@ impl SourceDriver for Primary {
         self.send_with(ToTarget::Element { seq, element }, payload);
     }
 
-    fn complete(&mut self, ticket: RequestTicket, _: RequestVerdict) {
+    fn complete(&mut self, ticket: RequestTicket, _: RequestDisposition) {
         self.calls.remove(&ticket);
         if self.calls.is_empty() {
             self.application.close_unused().into_iter().for_each(|id| self.files.closed(id));
@@ -351,7 +372,7 @@ impl SourceDriver for Primary {
         self.tell(SourceInput::Resync(ResyncInput::Items { items, last: true }));
     }
 
-    fn copy_item(&mut self, item: MarkId) {
+    fn copy_item(&mut self, item: DirtyRegionId) {
         self.due.push((item, self.files.copy_order(item).expect("a mark stands for an item")));
     }
 
@@ -361,8 +382,8 @@ impl SourceDriver for Primary {
         self.send_with(ToTarget::Element { seq, element }, payload);
     }
 
-    fn step_answered(&mut self, _: &ItemKey, body: &[u8]) -> Result<(), String> {
-        self.answer = Some(StepAnswer::decode(body).map_err(|error| error.to_string())?);
+    fn step_answered(&mut self, _: &ItemKey, body: &[u8]) -> Result<(), ReplicationError> {
+        self.answer = Some(StepAnswer::decode(body)?);
         self.files.dirty.void_hints();
         Ok(())
     }
@@ -381,7 +402,7 @@ impl SourceDriver for Primary {
         self.end_round();
     }
 
-    fn verified(&mut self, _: &[u8]) -> Result<(), String> {
+    fn verified(&mut self, _: &[u8]) -> Result<(), ReplicationError> {
         Ok(())
     }
 }

@@ -1,15 +1,17 @@
 //! The secondary: carries out the stream at once, and syncs only when its machine says so.
 
+use havre_core::replication::StoreFailure;
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     replication::{
-        item::MarkedItem,
+        item::DirtyItem,
         stream::{ItemKey, ToSource, ToTarget},
         target::{ReplicationTarget, SYNC_PERIOD, TargetConfig, TargetInput},
     },
     time::Instant,
 };
 use havre_replication::{
+    ReplicationError,
     driver::{TargetDriver, TargetDriverState, TargetLink},
     files::{
         apply::ChangeApplier,
@@ -61,9 +63,9 @@ impl Secondary {
         }
     }
 
-    pub(super) fn damaged(&mut self, item: MarkedItem) {
-        let mark = self.files.dirty.id(item);
-        self.files.dirty.persist(&[mark]).expect("the log takes everything");
+    pub(super) fn damaged(&mut self, item: DirtyItem) {
+        let dirty_region = self.files.dirty.id(item);
+        self.files.dirty.persist(&[dirty_region]).expect("the log takes everything");
     }
 
     pub(super) fn prepare_repair(&mut self, differences: &[CopyDifference]) {
@@ -100,12 +102,12 @@ impl Secondary {
             ToTarget::Element { seq, element } if self.accepts(seq, &element) => {
                 let answer = self.files.carry_out(&element, payload).map_err(|it| it.text);
                 let result = answer.map(|answer| self.messages.extend(answer));
-                self.input(TargetInput::Applied { seq, result });
+                self.input(TargetInput::Applied { seq, result: result.map_err(StoreFailure) });
             }
             ToTarget::Element { .. } => {}
             other => self.input(TargetInput::Message(other)),
         }
-        self.files.save_marks().expect("the log takes everything");
+        self.files.save_dirty_regions().expect("the log takes everything");
         self.input(TargetInput::BatchEnd);
         self.state.reports.events.clear();
         std::mem::take(&mut self.messages)
@@ -113,7 +115,7 @@ impl Secondary {
 }
 
 impl TargetLink for Secondary {
-    fn connect(&mut self, _: Instant) -> Result<(), String> {
+    fn connect(&mut self, _: Instant) -> Result<(), ReplicationError> {
         Ok(())
     }
 
@@ -150,10 +152,10 @@ impl TargetDriver for Secondary {
         let found = under_other_names(self.files.applier.places(), &items);
         self.files.mark_other_names(found);
         let (items, everything) = self.files.dirty_keys();
-        self.send_marks(items, everything);
+        self.send_dirty_regions(items, everything);
     }
 
-    fn forget_marks(&mut self) {
+    fn forget_dirty_regions(&mut self) {
         self.files.dirty.clear_all();
     }
 
@@ -173,8 +175,8 @@ impl TargetDriver for Secondary {
         self.tell(TargetInput::Synced { ok: true });
     }
 
-    fn observe(&mut self, event: &VolumeNews) {
-        if let VolumeNews::CaughtUp { .. } = event {
+    fn observe(&mut self, event: &VolumeEvent) {
+        if let VolumeEvent::CaughtUp { .. } = event {
             self.files.dirty.resync_ended();
             self.quarantines = false;
         }

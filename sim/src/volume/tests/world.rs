@@ -9,7 +9,7 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId, OpId},
     machine::Out,
@@ -19,7 +19,7 @@ use havre_core::{
 };
 
 use super::super::{
-    ApplicationCall, CallAnswer, CallId, MARK_LOG, SimVolume, VolumeAction, VolumeConfig,
+    ApplicationCall, CallAnswer, CallId, INTENT_LOG, SimVolume, VolumeAction, VolumeConfig,
     VolumeFrame, VolumeInput, VolumeRole,
 };
 use crate::{
@@ -51,7 +51,7 @@ enum PairEvent {
     Frame { connection: u64, to: usize, frame: VolumeFrame },
     Open { connection: u64, target: usize },
     Closed { connection: u64, to: usize },
-    Solo { number: u32 },
+    Standalone { number: u32 },
     Restart { node: usize },
 }
 
@@ -89,7 +89,7 @@ pub(super) struct Profile {
     /// How often a source clears marks.
     pub(super) checkpoint: Duration,
     /// Time that the control loop takes to declare a lost target outdated.
-    pub(super) solo_delay_us: u64,
+    pub(super) standalone_delay_us: u64,
     /// Longest time until a dead node is back.
     pub(super) restart_us: u64,
     /// How many times slower than normal each disk is.
@@ -104,7 +104,7 @@ impl Profile {
         Self {
             contract,
             checkpoint: Duration::from_secs(10),
-            solo_delay_us: 30_000,
+            standalone_delay_us: 30_000,
             restart_us: 400_000,
             slowdown: [1, 1],
             network_us: 400,
@@ -128,7 +128,7 @@ impl Profile {
         Self {
             contract,
             checkpoint: Duration::from_millis([20, 200, 10_000][rng.below(3) as usize]),
-            solo_delay_us: [2_000, 30_000, 300_000][rng.below(3) as usize],
+            standalone_delay_us: [2_000, 30_000, 300_000][rng.below(3) as usize],
             restart_us: [20_000, 400_000][rng.below(2) as usize],
             slowdown: [[1, 1], [1, 30], [30, 1]][rng.below(3) as usize],
             network_us: [400, 400, 20_000][rng.below(3) as usize],
@@ -246,7 +246,7 @@ impl VolumePair {
         let rng = self.rng.split(node as u64);
         self.nodes[node].life += 1;
         self.nodes[node].volume = Some(SimVolume::new(self.profile.volume(), rng));
-        self.order(node, VolumeRequest::Prepare);
+        self.command(node, VolumeRequest::Prepare);
         self.choose_roles();
     }
 
@@ -255,7 +255,7 @@ impl VolumePair {
             number: self.generation.number + 1,
             creator: NodeId(creator as u16),
             nonce: self.rng.next_u64(),
-            origin: Origin::Solo,
+            origin: Origin::Standalone,
         };
     }
 
@@ -274,10 +274,10 @@ impl VolumePair {
             self.primary = Some(next);
             self.failovers += 1;
             self.nodes[next].generation = Some(self.generation);
-            self.order(next, VolumeRequest::Serve { generation: self.generation, held: false });
+            self.command(next, VolumeRequest::Serve { generation: self.generation, held: false });
             self.completed(next);
             let full = self.admitted_full;
-            self.order(next, VolumeRequest::Admit { peer: NodeId(1 - next as u16), full });
+            self.command(next, VolumeRequest::Admit { peer: NodeId(1 - next as u16), full });
         }
         let Some(primary) = self.primary else { return };
         let other = 1 - primary;
@@ -288,14 +288,14 @@ impl VolumePair {
             self.nodes[other].consistent = false;
             let source = NodeId(primary as u16);
             let generation = self.generation;
-            self.order(
+            self.command(
                 other,
-                VolumeRequest::Follow { source, generation, keep_aside: None, full: false },
+                VolumeRequest::Follow { source, generation, quarantine_as: None, full: false },
             );
         }
     }
 
-    fn order(&mut self, node: usize, request: VolumeRequest) {
+    fn command(&mut self, node: usize, request: VolumeRequest) {
         self.last_op += 1;
         let op = OpId(self.last_op);
         self.input(node, VolumeInput::Request { op, request });
@@ -338,7 +338,7 @@ impl VolumePair {
                         self.violations.push(format!("an order failed: {reason}"));
                     }
                 }
-                VolumeAction::News(news) => self.news(node, news),
+                VolumeAction::Event(event) => self.event(node, event),
             }
         }
     }
@@ -360,10 +360,10 @@ impl VolumePair {
         self.at_time(at, PairEvent::Frame { connection, to, frame });
     }
 
-    fn news(&mut self, node: usize, news: VolumeNews) {
+    fn event(&mut self, node: usize, event: VolumeEvent) {
         let current = |generation| generation == self.generation;
-        match news {
-            VolumeNews::CaughtUp { generation, bytes_copied } if current(generation) => {
+        match event {
+            VolumeEvent::CaughtUp { generation, bytes_copied } if current(generation) => {
                 if self.primary == Some(node) {
                     self.in_sync = BTreeSet::from([0, 1]);
                     self.admitted_full = false;
@@ -379,28 +379,28 @@ impl VolumePair {
                     }
                 }
             }
-            VolumeNews::PeerLost { .. } if self.primary == Some(node) => {
+            VolumeEvent::PeerLost { .. } if self.primary == Some(node) => {
                 let number = self.generation.number;
-                self.at(self.profile.solo_delay_us, PairEvent::Solo { number });
+                self.at(self.profile.standalone_delay_us, PairEvent::Standalone { number });
             }
-            VolumeNews::Failed { error } => {
+            VolumeEvent::Failed { error } => {
                 self.violations.push(format!("a healthy disk failed: {error}"));
             }
             _ => {}
         }
     }
 
-    fn go_solo(&mut self, number: u32) {
+    fn go_standalone(&mut self, number: u32) {
         let Some(primary) = self.primary else { return };
         let role = self.role(primary);
-        let lost = matches!(role, VolumeRole::Source(SourceMode::Orphaned | SourceMode::Resyncing));
+        let lost = matches!(role, VolumeRole::Source(SourceMode::PeerLost | SourceMode::Resyncing));
         if number != self.generation.number || !lost || self.in_sync.len() < 2 {
             return;
         }
         self.new_generation(primary);
         self.in_sync = BTreeSet::from([primary]);
         self.nodes[primary].generation = Some(self.generation);
-        self.order(primary, VolumeRequest::Solo { generation: self.generation });
+        self.command(primary, VolumeRequest::Standalone { generation: self.generation });
         self.choose_roles();
     }
 
@@ -553,7 +553,7 @@ impl VolumePair {
     /// Takes the right to complete changes away from the primary.
     pub(super) fn fence(&mut self) {
         if let Some(primary) = self.primary {
-            self.order(primary, VolumeRequest::Fence);
+            self.command(primary, VolumeRequest::Fence);
         }
     }
 
@@ -591,7 +591,7 @@ impl VolumePair {
             }
             (Some(_), None) => {}
         }
-        self.check_marks();
+        self.check_dirty_regions();
         true
     }
 
@@ -653,7 +653,7 @@ impl VolumePair {
                     self.input(to, VolumeInput::Disconnected { reason });
                 }
             }
-            PairEvent::Solo { number } => self.go_solo(number),
+            PairEvent::Standalone { number } => self.go_standalone(number),
             PairEvent::Restart { node } => {
                 if self.nodes[node].volume.is_none() {
                     self.start(node);
@@ -688,13 +688,13 @@ impl VolumePair {
     // ---- checks
 
     /// Every difference is marked durably on one of the two nodes.
-    fn check_marks(&mut self) {
+    fn check_dirty_regions(&mut self) {
         if !self.paired {
             return;
         }
         let marked = |node: &PairNode, region: u64| {
-            node.disk.durable(MARK_LOG + region) != Block::default()
-                || node.disk.durable(MARK_LOG + REGIONS) != Block::default()
+            node.disk.durable(INTENT_LOG + region) != Block::default()
+                || node.disk.durable(INTENT_LOG + REGIONS) != Block::default()
         };
         for region in 0..REGIONS {
             let blocks = region * REGION_BLOCKS..(region + 1) * REGION_BLOCKS;
@@ -721,16 +721,16 @@ impl VolumePair {
     }
 
     /// Marks that either log still holds.
-    pub(super) fn marks(&self) -> usize {
+    pub(super) fn dirty_regions(&self) -> usize {
         let marked =
-            |node: &PairNode, place: u64| node.disk.peek(MARK_LOG + place) != Block::default();
+            |node: &PairNode, place: u64| node.disk.peek(INTENT_LOG + place) != Block::default();
         (0..=REGIONS).filter(|place| self.nodes.iter().any(|node| marked(node, *place))).count()
     }
 
     /// Whether the pair is whole: one serves, the other follows.
     pub(super) fn is_whole(&self) -> bool {
         self.primary.is_some_and(|primary| {
-            self.role(primary) == VolumeRole::Source(SourceMode::Enlisted)
+            self.role(primary) == VolumeRole::Source(SourceMode::InSync)
                 && self.role(1 - primary) == VolumeRole::Target(TargetState::Following)
         })
     }

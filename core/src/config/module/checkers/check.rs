@@ -20,7 +20,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 pub(in crate::config::module) fn build(
     service: ElementReader<'_>,
     mode: ServiceMode,
-    (interfaces, quorum): (&[InterfaceConfig], &QuorumPolicy),
+    interfaces: &[InterfaceConfig],
+    quorum: &QuorumPolicy,
     report: &mut DiagnosticReport<'_>,
 ) -> Vec<CheckerConfig> {
     let mut found: Vec<CheckerConfig> = Vec::new();
@@ -75,7 +76,7 @@ fn checker(
     let time = |name| own.or(to).filter(|at| at.knows(name)).and_then(|at| at.time(name));
     Some(CheckerConfig {
         ident: view.word("ident").map(str::to_owned).or_else(|| kind.ident())?,
-        shared: shared(view, mode, (&when, action), report),
+        shared: shared(view, mode, &when, action, report),
         when,
         action,
         interval: time("interval").unwrap_or(INTERVAL),
@@ -152,7 +153,8 @@ fn action(
 fn shared(
     view: ElementReader<'_>,
     mode: ServiceMode,
-    (when, action): (&CheckerClass, CheckAction),
+    when: &CheckerClass,
+    action: CheckAction,
     report: &mut DiagnosticReport<'_>,
 ) -> bool {
     if !view.knows("shared") || !view.is_on("shared") {

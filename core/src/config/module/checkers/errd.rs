@@ -1,7 +1,7 @@
 //! `<errd>`: the processes and services of the application.
 
 use crate::config::{
-    error::DiagnosticReport,
+    error::{DiagnosticKind, DiagnosticReport, Remedy},
     module::{
         ServiceMode,
         checkers::{
@@ -94,7 +94,8 @@ fn check_name(view: ElementReader<'_>, proc: &ProcConfig, report: &mut Diagnosti
         let message = format!(
             "Linux keeps {COMMAND_NAME_BYTES} bytes of a command's name: \"{kept}\" is looked for"
         );
-        report.warning(at, message, format!("write name=\"{kept}\", or use nameregex or argregex"));
+        let remedy = format!("write name=\"{kept}\", or use nameregex or argregex");
+        report.warning(at, message, Remedy::of_kind(DiagnosticKind::LinuxLimit, remedy));
     }
     if proc.name.contains('/') && proc.name_regex.is_none() && !proc.service {
         let message = "a path is not a command's name: no process would match";
@@ -144,7 +145,7 @@ fn action(view: ElementReader<'_>, report: &mut DiagnosticReport<'_>) -> Option<
         word => {
             if let Some(near) = suggest::nearest(word, ACTIONS) {
                 let message = format!("action=\"{word}\" is taken for the program bin/{word}");
-                report.warning(at, message, format!("did you mean \"{near}\"?"));
+                report.warning(at, message, Remedy::did_you_mean("\"", near, "\""));
             }
             if word.split(['/', '\\']).any(|part| part == ".." || part.is_empty()) {
                 let message = format!("action=\"{word}\" leads out of bin");

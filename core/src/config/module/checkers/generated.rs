@@ -19,7 +19,7 @@ pub(super) fn generated(mode: ServiceMode, interfaces: &[InterfaceConfig]) -> Ve
     let mut kept: BTreeSet<String> = BTreeSet::new();
     for interface in interfaces {
         for address in &interface.addresses {
-            let card = interface.check.then(|| CheckerConfig {
+            let nic = interface.check.then(|| CheckerConfig {
                 ident: network(interface, address),
                 when: CheckerClass::Pre,
                 action: CheckAction::Wait,
@@ -41,7 +41,7 @@ pub(super) fn generated(mode: ServiceMode, interfaces: &[InterfaceConfig]) -> Ve
                 timeout: TIMEOUT,
                 kind: CheckerKind::Address(AddressChecker { addr: address.addr.to_string() }),
             });
-            for checker in card.into_iter().chain(own) {
+            for checker in nic.into_iter().chain(own) {
                 if kept.insert(checker.resource()) {
                     found.push(checker);
                 }
@@ -63,7 +63,7 @@ fn network(interface: &InterfaceConfig, address: &VirtualAddrConfig) -> String {
             let mask = u128::MAX.checked_shl(128 - u32::from(prefix.min(128))).unwrap_or(0);
             Ipv6Addr::from(u128::from(addr) & mask).to_string()
         }
-        (_, None, Some(card)) => card.clone(),
+        (_, None, Some(nic)) => nic.clone(),
         (addr, None, None) => addr.to_string(),
     }
 }

@@ -26,7 +26,7 @@ fn setup() -> ClusterSetup {
 #[test]
 fn every_kind_of_checker_is_written_as_its_element_wants_it() {
     let setup = setup();
-    let watching = CheckerSetup::new(&setup, (Path::new("/bin/havre"), 7_000), 1.0);
+    let watching = CheckerSetup::new(&setup, Path::new("/bin/havre"), 7_000, 1.0);
     let text = format!(
         "<safe><service mode=\"mirror\"><heart><heartbeat name=\"default\"/></heart>{}<user/>\
          </service></safe>",

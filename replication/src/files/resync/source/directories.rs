@@ -22,7 +22,7 @@ use crate::{
 const QUESTIONS_MAX: usize = 1_024;
 
 /// A directory still to be dealt with.
-pub(super) struct DueDirectory {
+pub(crate) struct DueDirectory {
     pub(super) directory: Location,
     pub(super) depth: CopyDepth,
 }
@@ -43,6 +43,12 @@ pub(super) struct Listing {
     pub(super) entries: Vec<ListedEntry>,
     /// Those of the entries that are files with several names, and are left to `linked.rs`.
     pub(super) linked: Vec<Location>,
+}
+
+/// A directory that must be listed, with its open handle.
+pub(crate) struct OpenDirectory<'a> {
+    pub(crate) due: &'a DueDirectory,
+    pub(crate) dir: &'a dyn FileHandle,
 }
 
 impl ResyncSource {
@@ -73,10 +79,16 @@ impl ResyncSource {
             }
             let entries = dir.entries()?;
             if next.depth == CopyDepth::Fresh {
-                self.fill((&next.directory, &*dir), entries, &mut due, talk)?;
+                self.fill(&next.directory, &*dir, entries, &mut due, talk)?;
             } else {
                 let names = entries.into_iter().map(|(name, _)| name);
-                self.list((&next, &*dir), (names, ListingScope::All), &mut due, talk)?;
+                self.list(
+                    OpenDirectory { due: &next, dir: &*dir },
+                    names,
+                    ListingScope::All,
+                    &mut due,
+                    talk,
+                )?;
             }
             if next.depth != CopyDepth::Shallow {
                 let upto =
@@ -99,14 +111,21 @@ impl ResyncSource {
         };
         let due = DueDirectory { directory: directory.clone(), depth: CopyDepth::Shallow };
         let mut more = Vec::new();
-        self.list((&due, &*dir), (names.iter().cloned(), ListingScope::Some), &mut more, talk)?;
+        self.list(
+            OpenDirectory { due: &due, dir: &*dir },
+            names.iter().cloned(),
+            ListingScope::Some,
+            &mut more,
+            talk,
+        )?;
         self.directories(more, talk)
     }
 
     /// Sends the entries of a directory that is empty on the target.
     fn fill(
         &mut self,
-        (directory, dir): (&Location, &dyn FileHandle),
+        directory: &Location,
+        dir: &dyn FileHandle,
         mut entries: Vec<(Vec<u8>, InodeKind)>,
         more: &mut Vec<DueDirectory>,
         talk: &mut Conversation<'_>,
@@ -158,8 +177,8 @@ impl ResyncSource {
     ) -> Result<bool, CopyStop> {
         let upto = self.counter.now();
         let single = open_file_at((dir, name))?.filter(|(_, status)| status.links == 1);
-        let Some(single) = single else { return Ok(false) };
-        let file = CopiedFile::new(place.clone(), single, self.places.geometry());
+        let Some((open, status)) = single else { return Ok(false) };
+        let file = CopiedFile::new(place.clone(), open, status, self.places.geometry());
         self.note_whole_file(&file, upto);
         file.replace(talk).map(|()| true)
     }
@@ -180,8 +199,9 @@ impl ResyncSource {
 
     fn list(
         &mut self,
-        (due, dir): (&DueDirectory, &dyn FileHandle),
-        (names, scope): (impl Iterator<Item = Vec<u8>>, ListingScope),
+        OpenDirectory { due, dir }: OpenDirectory<'_>,
+        names: impl Iterator<Item = Vec<u8>>,
+        scope: ListingScope,
         more: &mut Vec<DueDirectory>,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {

@@ -11,7 +11,7 @@ use std::{
 use havre_core::{
     mutant::{self, Mutant},
     replication::{
-        item::{EntryKind, ListedEntry, MarkedItem, MissingPart, StepAnswer},
+        item::{DirtyItem, EntryKind, ListedEntry, MissingPart, StepAnswer},
         record::Location,
     },
 };
@@ -20,8 +20,11 @@ use super::{ResyncTarget, set_entry_attributes};
 use crate::{
     files::{
         directories::ReplicatedDirectories,
-        dirty_set::{DirtySet, OwnMark},
-        resync::scan::{decode_xattrs, entry_at, small_digest},
+        dirty_set::{DirtySet, OwnDirtyRegion},
+        resync::{
+            scan::{decode_xattrs, entry_at, small_digest},
+            target::SecondaryCopy,
+        },
     },
     fs::{FileIdentity, InodeKind, InodeStatus, found, set_xattrs},
 };
@@ -88,8 +91,9 @@ impl LinkGroups {
 impl ResyncTarget {
     pub(super) fn link(
         &mut self,
-        (places, dirty): (&mut ReplicatedDirectories, &mut DirtySet),
-        (at, identity): (&Location, u64),
+        SecondaryCopy { places, dirty }: SecondaryCopy<'_>,
+        at: &Location,
+        identity: u64,
         entry: &ListedEntry,
         xattrs: &[u8],
     ) -> io::Result<StepAnswer> {
@@ -99,16 +103,16 @@ impl ResyncTarget {
         }
         // A directory goes before the group's file is chosen, because it may hold that file.
         if places.status(at)?.is_some_and(|there| there.kind == InodeKind::Directory) {
-            self.widen(dirty, [MarkedItem::File { file: at.clone() }])?;
+            self.widen(dirty, [DirtyItem::File { file: at.clone() }])?;
             self.make_room(places, at)?;
         }
         self.links.add(identity, at);
         let key = (at.root, identity);
         let mut want = match self.links.anchor(places, key)? {
             Some((anchor, status)) if has_kind(places, &anchor, entry)? => {
-                self.join(places, dirty, (&anchor, status.identity), at)?
+                self.join(places, dirty, &anchor, status.identity, at)?
             }
-            _ => self.establish(places, dirty, (at, key), entry)?,
+            _ => self.establish(places, dirty, at, key, entry)?,
         };
         self.links.joined(key, at);
         // Of anything but a regular file, this step has brought all that there is.
@@ -138,7 +142,8 @@ impl ResyncTarget {
         &mut self,
         places: &mut ReplicatedDirectories,
         dirty: &mut DirtySet,
-        (anchor, identity): (&Location, FileIdentity),
+        anchor: &Location,
+        identity: FileIdentity,
         at: &Location,
     ) -> io::Result<Option<MissingPart>> {
         let there = places.status(at)?;
@@ -146,7 +151,7 @@ impl ResyncTarget {
             return Ok(None);
         }
         if there.is_some() {
-            self.widen(dirty, [MarkedItem::File { file: at.clone() }])?;
+            self.widen(dirty, [DirtyItem::File { file: at.clone() }])?;
         }
         self.relink(places, anchor, at)?;
         Ok(there.map(|_| MissingPart::Comparison))
@@ -169,7 +174,8 @@ impl ResyncTarget {
         &mut self,
         places: &mut ReplicatedDirectories,
         dirty: &mut DirtySet,
-        (at, key): (&Location, GroupKey),
+        at: &Location,
+        key: GroupKey,
         entry: &ListedEntry,
     ) -> io::Result<Option<MissingPart>> {
         let group = self.links.groups.entry(key).or_default();
@@ -197,7 +203,7 @@ impl ResyncTarget {
         let replaces = !others.is_empty();
         if replaces || kept.is_none() && is_large {
             let names = others.iter().chain([at]).cloned();
-            self.widen(dirty, names.map(|file| MarkedItem::File { file }))?;
+            self.widen(dirty, names.map(|file| DirtyItem::File { file }))?;
         }
         let mut want = replaces.then_some(MissingPart::Comparison);
         let names = match kept {
@@ -241,10 +247,10 @@ impl ResyncTarget {
     pub(super) fn widen(
         &self,
         dirty: &mut DirtySet,
-        items: impl IntoIterator<Item = MarkedItem>,
+        items: impl IntoIterator<Item = DirtyItem>,
     ) -> io::Result<()> {
         let items = items.into_iter().filter(|_| !mutant::active(Mutant::FileResyncNotWidened));
-        dirty.persist_own(items, OwnMark::Resync).map_err(io::Error::other)
+        dirty.persist_own(items, OwnDirtyRegion::Resync).map_err(io::Error::other)
     }
 }
 

@@ -24,9 +24,9 @@ impl SourceDataPath {
     }
 
     pub(super) fn close(&mut self) {
-        if let Some((op, order)) = self.closing.take() {
+        if let Some((op, command)) = self.closing.take() {
             self.settle_times();
-            self.input(SourceInput::Order { op, order });
+            self.input(SourceInput::Command { op, command });
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{
 
 use havre_core::{
     replication::{
-        intent::MarkId,
+        intent::DirtyRegionId,
         item::{ResyncStep, StepAnswer},
         quarantine::CopySize,
         source::{ResyncInput, SourceInput},
@@ -41,12 +41,12 @@ mod link;
 enum CopyingReport {
     /// `passed`: bytes that were dealt with since the last report.
     Steps {
-        item: MarkId,
+        item: DirtyRegionId,
         steps: Vec<EncodedStep>,
         passed: u64,
     },
     Done {
-        items: Vec<MarkId>,
+        items: Vec<DirtyRegionId>,
         tally: CopyTally,
     },
     Failed {
@@ -61,7 +61,7 @@ struct CopyingRound {
     worker: Arc<Mutex<(ResyncSource, ChannelLink)>>,
     pool: PayloadPool,
     /// Ordered, and not given to the thread yet.
-    due: Vec<(MarkId, CopyOrder)>,
+    due: Vec<(DirtyRegionId, CopyOrder)>,
     hinted: bool,
     meter: CopyMeter,
     /// The sizes for which the target has asked.
@@ -120,8 +120,8 @@ impl ItemCopying {
         }
     }
 
-    pub(super) fn order(&mut self, item: MarkId, order: CopyOrder) {
-        self.round.due.push((item, order));
+    pub(super) fn command(&mut self, item: DirtyRegionId, command: CopyOrder) {
+        self.round.due.push((item, command));
     }
 
     /// Finds the size of the data beside a full copy, for its progress.
@@ -165,7 +165,7 @@ impl ItemCopying {
     /// Gives the thread what was ordered, all at once: it asks about one item while the target
     /// works on another.
     fn dispatch(&mut self, hints: impl FnOnce() -> Vec<ResyncStep>) {
-        let (items, orders): (Vec<_>, Vec<_>) = self.round.due.drain(..).unzip();
+        let (items, commands): (Vec<_>, Vec<_>) = self.round.due.drain(..).unzip();
         let Some(first) = items.first().copied() else { return };
         let hints = if self.round.hinted { Vec::new() } else { hints() };
         self.round.hinted = true;
@@ -174,7 +174,7 @@ impl ItemCopying {
             let Some(worker) = worker.upgrade() else { return };
             let (copier, link) = &mut *worker.lock().unwrap_or_else(PoisonError::into_inner);
             link.item = first;
-            let copied = copier.hint(&hints, link).and_then(|()| copier.copy(&orders, link));
+            let copied = copier.hint(&hints, link).and_then(|()| copier.copy(&commands, link));
             // The loop may have cancelled meanwhile.
             let _ = link.conclude(match copied {
                 Ok(tally) => CopyingReport::Done { items, tally },
@@ -247,14 +247,14 @@ impl SourceDataPath {
         self.copying.dispatch(|| table.hints());
     }
 
-    fn take_step(&mut self, item: MarkId, step: EncodedStep) {
+    fn take_step(&mut self, item: DirtyRegionId, step: EncodedStep) {
         let bytes = u32::try_from(step.payload.len()).unwrap_or(u32::MAX);
         self.copying.round.meter.sent += u64::from(bytes);
         self.copying.step = Some(step);
         self.input(SourceInput::Resync(ResyncInput::Step { item, bytes }));
     }
 
-    fn take_done(&mut self, items: &[MarkId], mut tally: CopyTally) {
+    fn take_done(&mut self, items: &[DirtyRegionId], mut tally: CopyTally) {
         (self.copying.round.meter.passed, self.copying.round.meter.sent) = (0, 0);
         for item in items.iter().copied() {
             // The machine needs only the sums.
@@ -271,7 +271,7 @@ impl SourceDataPath {
 mod tests {
     use std::{fs, sync::mpsc::channel, thread, time::Duration};
 
-    use havre_core::replication::{item::MarkedItem, record::Location};
+    use havre_core::replication::{item::DirtyItem, record::Location};
     use havre_replication::files::exclusions::ExcludedEntries;
     use tempfile::tempdir;
 
@@ -288,8 +288,8 @@ mod tests {
         )]);
         let waker = Arc::new(Waker::new().expect("a descriptor"));
         let mut copying = ItemCopying::new(places, ChangeCounter::default(), &waker);
-        let file = MarkedItem::File { file: Location::new(0, *b"f") };
-        copying.round.due.push((MarkId(1), file.into()));
+        let file = DirtyItem::File { file: Location::new(0, *b"f") };
+        copying.round.due.push((DirtyRegionId(1), file.into()));
         copying.dispatch(Vec::new);
         until("a report", || copying.round.reports.try_recv().is_ok());
         let (done, ended) = channel();

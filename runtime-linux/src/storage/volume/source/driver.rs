@@ -1,24 +1,28 @@
 //! What the driver of `havre_replication` asks of the mounts, the threads and the connection.
 
+use havre_core::replication::StoreFailure;
 use havre_core::{
     effect::Outcome,
     ids::{OpId, Seq},
     replication::{
-        intent::{BatchId, MarkId},
+        intent::{BatchId, DirtyRegionId},
         item::StepAnswer,
-        source::{RequestTicket, RequestVerdict, ResyncInput, SourceInput, SourceOrder},
+        source::{RequestDisposition, RequestTicket, ResyncInput, SourceCommand, SourceInput},
         stream::{ItemKey, ToTarget},
     },
     status::ResyncProgress,
     time::Instant,
 };
-use havre_replication::driver::{SourceDriver, SourceDriverState, SourceLink};
+use havre_replication::{
+    ReplicationError,
+    driver::{SourceDriver, SourceDriverState, SourceLink},
+};
 
 use super::SourceDataPath;
 use crate::daemon::clock;
 
 impl SourceLink for SourceDataPath {
-    fn listen(&mut self) -> Result<(), String> {
+    fn listen(&mut self) -> Result<(), ReplicationError> {
         self.peer.listen()
     }
 
@@ -57,36 +61,42 @@ impl SourceDriver for SourceDataPath {
         clock::now()
     }
 
-    fn command(&mut self, op: OpId, order: SourceOrder) {
-        match order {
-            SourceOrder::Close { .. } => {
-                self.closing = Some((op, order));
+    fn command(&mut self, op: OpId, command: SourceCommand) {
+        match command {
+            SourceCommand::Close { .. } => {
+                self.closing = Some((op, command));
                 self.write_back();
             }
-            SourceOrder::Admit { .. } if self.looking.is_some() && self.listen().is_ok() => {
-                self.admissions.push((op, order));
+            SourceCommand::Admit { .. } if self.looking.is_some() && self.listen().is_ok() => {
+                self.admissions.push((op, command));
                 self.state.reports.finished.push((op, Outcome::Done));
             }
-            _ => self.obey(op, order),
+            _ => self.obey(op, command),
         }
     }
 
-    fn key_of(&self, mark: MarkId) -> Option<ItemKey> {
-        self.files.key_of(mark)
+    fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey> {
+        self.files.key_of(dirty_region)
     }
 
-    fn marks_of_target(&mut self, items: &[ItemKey]) -> Result<Vec<MarkId>, String> {
-        self.files.marks_of_target(items)
+    fn dirty_regions_of_target(
+        &mut self,
+        items: &[ItemKey],
+    ) -> Result<Vec<DirtyRegionId>, ReplicationError> {
+        self.files.dirty_regions_of_target(items)
     }
 
-    fn persist_marks(&mut self, batch: BatchId, marks: Vec<MarkId>) {
-        let result = self.files.dirty.persist(&marks);
-        self.tell(SourceInput::MarksPersisted { batch, result });
+    fn persist_dirty_regions(&mut self, batch: BatchId, dirty_regions: Vec<DirtyRegionId>) {
+        let result = self.files.dirty.persist(&dirty_regions);
+        self.tell(SourceInput::DirtyRegionsPersisted {
+            batch,
+            result: result.map_err(StoreFailure::of),
+        });
     }
 
-    fn clear_marks(&mut self, marks: Vec<MarkId>) {
-        marks.iter().for_each(|mark| self.files.history.forget(*mark));
-        self.files.dirty.clear(&marks);
+    fn clear_dirty_regions(&mut self, dirty_regions: Vec<DirtyRegionId>) {
+        dirty_regions.iter().for_each(|dirty_region| self.files.history.forget(*dirty_region));
+        self.files.dirty.clear(&dirty_regions);
     }
 
     fn apply(&mut self, ticket: RequestTicket) {
@@ -101,7 +111,7 @@ impl SourceDriver for SourceDataPath {
         self.ship_operation(ticket, seq, sync);
     }
 
-    fn complete(&mut self, ticket: RequestTicket, verdict: RequestVerdict) {
+    fn complete(&mut self, ticket: RequestTicket, verdict: RequestDisposition) {
         self.reply(ticket, verdict);
     }
 
@@ -115,9 +125,9 @@ impl SourceDriver for SourceDataPath {
         self.tell(SourceInput::Resync(ResyncInput::Items { items, last: true }));
     }
 
-    fn copy_item(&mut self, item: MarkId) {
+    fn copy_item(&mut self, item: DirtyRegionId) {
         match self.files.copy_order(item) {
-            Some(order) => self.copying.order(item, order),
+            Some(command) => self.copying.command(item, command),
             None => {
                 let done = ResyncInput::Done { item, bytes_compared: 0, bytes_copied: 0 };
                 self.tell(SourceInput::Resync(done));
@@ -129,8 +139,8 @@ impl SourceDriver for SourceDataPath {
         self.ship_step(seq);
     }
 
-    fn step_answered(&mut self, _: &ItemKey, body: &[u8]) -> Result<(), String> {
-        self.copying.answer(StepAnswer::decode(body).map_err(|error| error.to_string())?);
+    fn step_answered(&mut self, _: &ItemKey, body: &[u8]) -> Result<(), ReplicationError> {
+        self.copying.answer(StepAnswer::decode(body)?);
         // The target has carried out all that was sent before the question.
         self.files.dirty.void_hints();
         Ok(())
@@ -150,11 +160,11 @@ impl SourceDriver for SourceDataPath {
         self.end_round();
     }
 
-    fn verified(&mut self, body: &[u8]) -> Result<(), String> {
+    fn verified(&mut self, body: &[u8]) -> Result<(), ReplicationError> {
         self.verification.answered(clock::now(), body)
     }
 
-    fn sizes_wanted(&mut self) -> Result<(), String> {
+    fn sizes_wanted(&mut self) -> Result<(), ReplicationError> {
         self.copying.measure_directories();
         Ok(())
     }

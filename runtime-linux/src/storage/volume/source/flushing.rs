@@ -39,7 +39,7 @@ const HABIT: u8 = 2;
 pub(super) struct Flushing {
     pub(super) ring: FlushRing,
     /// Ordered in this turn.
-    ordered: Vec<(RequestTicket, Arc<OwnedFd>, bool)>,
+    commanded: Vec<(RequestTicket, Arc<OwnedFd>, bool)>,
     pace: SyncPace,
     habits: HashMap<FileId, Habit>,
     /// The last write, if a barrier is expected to follow it.
@@ -63,7 +63,7 @@ impl Flushing {
     pub(super) fn new(ring: FlushRing) -> Self {
         Self {
             ring,
-            ordered: Vec::new(),
+            commanded: Vec::new(),
             pace: SyncPace::default(),
             habits: HashMap::new(),
             hurried: None,
@@ -165,15 +165,15 @@ impl SourceDataPath {
         if data_only && self.flushing.clean.as_ptr() == Arc::as_ptr(&file) {
             return self.flushed(ticket, Ok(()));
         }
-        self.flushing.ordered.push((ticket, file, data_only));
+        self.flushing.commanded.push((ticket, file, data_only));
     }
 
     /// Starts the flushes that were ordered in this turn; says whether one has ended.
     ///
     /// Called when the target has been told everything, so that both disks sync at the same time.
     pub(super) fn start_flushes(&mut self) -> bool {
-        let ordered = std::mem::take(&mut self.flushing.ordered);
-        if let [(ticket, file, data_only)] = &ordered[..]
+        let commanded = std::mem::take(&mut self.flushing.commanded);
+        if let [(ticket, file, data_only)] = &commanded[..]
             && self.state.machine.open() == 1
             && self.flushing.pace.allows()
         {
@@ -187,7 +187,7 @@ impl SourceDataPath {
             self.run();
             return true;
         }
-        for (ticket, file, data_only) in ordered {
+        for (ticket, file, data_only) in commanded {
             if let Err(error) = self.flushing.ring.flush(u64::from(ticket.0), file, data_only) {
                 self.flushed(ticket, Err(error));
                 self.run();

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use havre_core::{effect::VolumeNews, replication::record::FileId};
+use havre_core::{effect::VolumeEvent, replication::record::FileId};
 use havre_replication::files::bindings::global;
 
 use super::SourceDataPath;
@@ -49,7 +49,7 @@ impl SourceDataPath {
             }
             for text in self.sessions[index].files().take_warnings() {
                 let text = format!("{}: {text}", self.directories[index].display());
-                self.state.reports.events.push(VolumeNews::Warning(text));
+                self.state.reports.events.push(VolumeEvent::Warning(text));
             }
         }
         active

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use havre_core::effect::VolumeNews;
+use havre_core::effect::VolumeEvent;
 
 use super::SourceDataPath;
 use crate::{
@@ -22,7 +22,7 @@ impl SourceDataPath {
                 self.gone.push(index);
                 let place = self.directories[index].display();
                 let error = format!("the mount over {place} was made read-only by another process");
-                self.state.reports.events.push(VolumeNews::Failed { error });
+                self.state.reports.events.push(VolumeEvent::Failed { error });
             }
         }
     }
@@ -52,6 +52,6 @@ impl SourceDataPath {
         } else {
             format!("the mount over {place} was ended by another process")
         };
-        self.state.reports.events.push(VolumeNews::Failed { error });
+        self.state.reports.events.push(VolumeEvent::Failed { error });
     }
 }

@@ -1,7 +1,7 @@
 //! What the target says to a source.
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     replication::{
         record::{PATH_BYTES_MAX, PATH_BYTES_MAX_BEFORE},
         stream::ToSource,
@@ -26,7 +26,7 @@ impl SourceDataPath {
             }
         }
         if let Some(reason) = self.peer.complaint.take() {
-            self.state.reports.events.push(VolumeNews::Trouble { reason });
+            self.state.reports.events.push(VolumeEvent::Trouble { reason });
         }
         let Some(connection) = &mut self.peer.connection else { return active };
         if !self.cork.listens(now) && !self.state.machine.awaits_target() && !active {
@@ -54,7 +54,7 @@ impl SourceDataPath {
         while let Some(message) = self.peer.message().transpose() {
             match message {
                 Ok(message) => self.receive(message),
-                Err(error) => self.lose_peer(error),
+                Err(error) => self.lose_peer(error.to_string()),
             }
         }
         self.run();

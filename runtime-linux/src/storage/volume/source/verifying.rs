@@ -21,7 +21,7 @@ impl SourceDataPath {
                     }
                 }
                 VerificationStep::Resync(reason) => self.marked(Vec::new(), reason),
-                VerificationStep::News(news) => self.state.reports.events.push(news),
+                VerificationStep::Event(event) => self.state.reports.events.push(event),
             }
             self.run();
         }

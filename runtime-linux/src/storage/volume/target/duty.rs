@@ -17,8 +17,8 @@ use std::{
 use havre_core::{
     config::module::ReplicatedConfig,
     generation::Generation,
-    replication::{intent::MarkId, quarantine::CopyReplacement},
-    status::KeptAside,
+    replication::{intent::DirtyRegionId, quarantine::CopyReplacement},
+    status::QuarantinedFiles,
 };
 use havre_replication::files::dirty_set::DirtySet;
 use havre_runtime::volume::{
@@ -28,8 +28,9 @@ use havre_runtime::volume::{
 use serde::{Deserialize, Serialize};
 
 use crate::storage::volume::{
+    error::VolumeError,
     label::{CopyLabels, DirectoryFinding},
-    quarantined::{forget_replicated_files, kept_aside},
+    quarantined::{forget_replicated_files, quarantined_folders},
     settings::VolumeSettings,
 };
 
@@ -77,15 +78,15 @@ pub(in crate::storage::volume) fn before_following(
     labels: &CopyLabels,
     table: &mut DirtySet,
     generation: Generation,
-    keep_aside: Option<Generation>,
-) -> Result<(), String> {
+    quarantine_as: Option<Generation>,
+) -> Result<(), VolumeError> {
     let records = QuarantineRecords::at(&settings.state_dir);
     let saved = records.duty();
     let pending = saved.as_ref().ok().and_then(Option::as_ref);
-    let name = keep_aside.unwrap_or(generation).to_string();
+    let name = quarantine_as.unwrap_or(generation).to_string();
     let mut duty = pending.cloned().unwrap_or(QuarantineDuty { name, ..Default::default() });
     let is_at_risk =
-        keep_aside.is_some() || !known_results(&settings.state_dir).differences().is_empty();
+        quarantine_as.is_some() || !known_results(&settings.state_dir).differences().is_empty();
     // A damaged record was a duty too.
     let applies_to_all = is_at_risk && !duty.covers_history || saved.is_err();
     let (now, mut is_widened) = (scopes(settings), false);
@@ -108,7 +109,7 @@ pub(in crate::storage::volume) fn before_following(
         withdrawn
             .and_then(|()| forget_replicated_files(&settings.state_dir))
             .and_then(|()| records.save_duty(&duty))
-            .map_err(|error| format!("the quarantine cannot be prepared: {error}"))?;
+            .map_err(|error| VolumeError::during("the quarantine cannot be prepared", error))?;
     }
     note_scope(settings, &records, table);
     Ok(())
@@ -139,7 +140,7 @@ pub(in crate::storage::volume) fn lay_bare(
     let records = QuarantineRecords::at(&settings.state_dir);
     let mut replicated = scope_before(&records, table, &scopes(settings));
     replicated.retain(|scope| scope.dir != bare);
-    let marked = table.persist(&[MarkId::EVERYTHING]).map_err(io::Error::other);
+    let marked = table.persist(&[DirtyRegionId::EVERYTHING]).map_err(io::Error::other);
     if let Err(error) = marked.and(records.write(SCOPE, &replicated)) {
         tracing::error!(%error, "what may differ cannot be noted");
     }
@@ -174,7 +175,7 @@ fn note_scope(settings: &VolumeSettings, records: &QuarantineRecords, table: &mu
 pub(in crate::storage::volume) fn at_module_start(
     settings: &VolumeSettings,
     is_held: bool,
-) -> Vec<KeptAside> {
+) -> Vec<QuarantinedFiles> {
     let records = QuarantineRecords::at(&settings.state_dir);
     // Either copy may have changed while the module was stopped, so the sizes are compared again.
     if let Ok(Some(duty)) = records.duty()
@@ -184,7 +185,11 @@ pub(in crate::storage::volume) fn at_module_start(
     {
         tracing::warn!(%error, "the question about the quarantine stays as it was");
     }
-    if is_held { records.unacknowledged() } else { records.note_folders(kept_aside(settings)) }
+    if is_held {
+        records.unacknowledged()
+    } else {
+        records.note_folders(quarantined_folders(settings))
+    }
 }
 
 #[cfg(test)]

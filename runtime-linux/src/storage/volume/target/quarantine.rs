@@ -10,7 +10,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use havre_core::{
-    effect::VolumeNews,
+    effect::VolumeEvent,
     replication::{
         quarantine::{CopySize, ReplacementConcern},
         stream::{STREAM_PROTOCOL_SIZES, ToSource},
@@ -31,7 +31,8 @@ use super::{TargetDataPath, duty};
 use crate::{
     process::waker::Waker,
     storage::volume::{
-        quarantined::{directory_sizes, kept_aside, replicated_files},
+        error::VolumeError,
+        quarantined::{directory_sizes, quarantined_folders, replicated_files},
         settings::VolumeSettings,
     },
 };
@@ -49,7 +50,7 @@ pub(super) struct TargetQuarantine {
     pub(super) protocol: u16,
     awaits_sizes: bool,
     /// Files were quarantined, possibly by an earlier attempt, and not reported yet.
-    pub(super) has_news: bool,
+    pub(super) has_event: bool,
     consent_due: Instant,
 }
 
@@ -58,9 +59,9 @@ impl TargetQuarantine {
         settings: &VolumeSettings,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, VolumeError> {
         let records = QuarantineRecords::at(&settings.state_dir);
-        let duty = records.duty().map_err(|error| format!("quarantine: {error}"))?;
+        let duty = records.duty().map_err(|error| VolumeError::during("quarantine", error))?;
         let measurer = duty.as_ref().filter(|duty| !duty.is_cleared).map(|_| {
             let (helper, mut places) =
                 (HelperThread::new("havre-measure", Arc::clone(waker)), places.clone());
@@ -69,7 +70,7 @@ impl TargetQuarantine {
             helper
         });
         Ok(Self {
-            has_news: duty.as_ref().is_some_and(|duty| duty.is_cleared),
+            has_event: duty.as_ref().is_some_and(|duty| duty.is_cleared),
             records,
             duty,
             measurer,
@@ -136,7 +137,7 @@ impl TargetDataPath {
         quarantine.take_consent();
         // Repeated, because the control loop forgets a problem when it sees progress.
         let text = quarantine.question_text();
-        self.state.reports.events.extend(text.map(|reason| VolumeNews::Trouble { reason }));
+        self.state.reports.events.extend(text.map(|reason| VolumeEvent::Trouble { reason }));
         quarantine.question().is_none()
     }
 
@@ -189,13 +190,13 @@ impl TargetDataPath {
             Some(reason) => {
                 // The source reports this too, and hangs up.
                 self.peer.send(&ToSource::Failed { reason: reason.clone() });
-                self.state.reports.events.push(VolumeNews::Trouble { reason });
+                self.state.reports.events.push(VolumeEvent::Trouble { reason });
             }
         }
     }
 
     fn begin_resync(&mut self) {
-        self.quarantine.has_news |= self.files.resync.kept() > 0;
+        self.quarantine.has_event |= self.files.resync.kept() > 0;
         let aside = self.quarantine.duty.as_ref().and_then(|duty| {
             let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
             let due = all.filter(|(config, _)| duty.directories.contains_key(&config.dir));
@@ -206,7 +207,7 @@ impl TargetDataPath {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         self.files.resync = ResyncTarget::new(aside, now, self.quarantine.protocol)
             .rewriting(!self.settings.trust.holds());
-        self.search_marks();
+        self.search_dirty_regions();
     }
 
     /// If a step failed because the quarantine fills the disk, pauses the resync and says why.
@@ -226,9 +227,9 @@ impl TargetDataPath {
 
     /// Reports the quarantine folders if they have changed.
     pub(super) fn report_quarantine(&mut self) {
-        if std::mem::take(&mut self.quarantine.has_news) || self.files.resync.kept() > 0 {
-            let folders = self.quarantine.records.note_folders(kept_aside(&self.settings));
-            self.state.reports.events.push(VolumeNews::KeptAside(folders));
+        if std::mem::take(&mut self.quarantine.has_event) || self.files.resync.kept() > 0 {
+            let folders = self.quarantine.records.note_folders(quarantined_folders(&self.settings));
+            self.state.reports.events.push(VolumeEvent::QuarantinedFiles(folders));
         }
     }
 

@@ -1,10 +1,9 @@
 //! A source and a target in one process, with real mounts and a real connection.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{Seek as _, SeekFrom, Write as _},
+    fs::File,
+    io::Write as _,
     net::{SocketAddr, TcpListener},
-    os::unix::fs::{FileExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     thread::JoinHandle,
     time::{Duration, Instant},
@@ -12,7 +11,7 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, ReplicatedConfig, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId},
 };
@@ -21,11 +20,11 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::storage::volume::{
     ConnectionSecurity, SyncTrust, VolumeHandle, VolumeSettings, start,
-    testkit::{PATIENCE, Tree, assert_equal, until},
+    testkit::{Tree, WAIT_LIMIT, assert_equal, until},
 };
 
 pub fn generation(number: u32) -> Generation {
-    Generation { number, creator: NodeId(0), nonce: u64::from(number), origin: Origin::Solo }
+    Generation { number, creator: NodeId(0), nonce: u64::from(number), origin: Origin::Standalone }
 }
 
 pub fn free_address() -> SocketAddr {
@@ -38,7 +37,7 @@ pub struct Node {
     pub dir: PathBuf,
     pub state: TempDir,
     pub settings: VolumeSettings,
-    pub running: Option<(VolumeHandle, UnboundedReceiver<VolumeNews>)>,
+    pub running: Option<(VolumeHandle, UnboundedReceiver<VolumeEvent>)>,
     pub _keep: Option<TempDir>,
 }
 
@@ -75,7 +74,7 @@ impl Node {
             listen,
             peer: listen,
             security: ConnectionSecurity::Plain,
-            holder: None,
+            descriptor_store: None,
             trust: SyncTrust::noted_in(state.path().join("unsynced")),
             seed: 1,
         };
@@ -99,7 +98,7 @@ impl Node {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         runtime
-            .block_on(async { tokio::time::timeout(PATIENCE, handle.request(request)).await })
+            .block_on(async { tokio::time::timeout(WAIT_LIMIT, handle.request(request)).await })
             .expect("orders end")
     }
 
@@ -111,12 +110,12 @@ impl Node {
 
     /// Waits for news of one kind; others are dropped.
     #[track_caller]
-    pub fn wait<T>(&mut self, mut wanted: impl FnMut(&VolumeNews) -> Option<T>) -> T {
-        let (_, news) = self.running.as_mut().expect("the node runs");
-        let end = Instant::now() + PATIENCE;
+    pub fn wait<T>(&mut self, mut wanted: impl FnMut(&VolumeEvent) -> Option<T>) -> T {
+        let (_, event) = self.running.as_mut().expect("the node runs");
+        let end = Instant::now() + WAIT_LIMIT;
         let mut seen = Vec::new();
         while Instant::now() < end {
-            match news.try_recv() {
+            match event.try_recv() {
                 Ok(one) => match wanted(&one) {
                     Some(found) => return found,
                     None => seen.push(one),
@@ -129,16 +128,16 @@ impl Node {
 
     #[track_caller]
     pub fn wait_caught_up(&mut self) -> u64 {
-        self.wait(|news| match news {
-            VolumeNews::CaughtUp { bytes_copied, .. } => Some(*bytes_copied),
+        self.wait(|event| match event {
+            VolumeEvent::CaughtUp { bytes_copied, .. } => Some(*bytes_copied),
             _ => None,
         })
     }
 
     #[track_caller]
     pub fn wait_lost(&mut self) -> String {
-        self.wait(|news| match news {
-            VolumeNews::PeerLost { reason } => Some(reason.clone()),
+        self.wait(|event| match event {
+            VolumeEvent::PeerLost { reason } => Some(reason.clone()),
             _ => None,
         })
     }
@@ -198,15 +197,15 @@ impl Pair {
             full: false,
             source: NodeId(0),
             generation,
-            keep_aside: None,
+            quarantine_as: None,
         });
     }
 
     #[track_caller]
-    pub fn solo(&mut self) {
+    pub fn standalone(&mut self) {
         self.generation += 1;
         let generation = generation(self.generation);
-        self.source.ask_ok(VolumeRequest::Solo { generation });
+        self.source.ask_ok(VolumeRequest::Standalone { generation });
     }
 
     /// Waits until the copies are equal; says how many bytes were copied for that.

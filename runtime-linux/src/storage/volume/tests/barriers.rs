@@ -92,7 +92,7 @@ fn what_the_guide_calls_a_barrier_waits_for_the_other_node() {
             assert!(!thread.is_finished(), "{name} did not wait for the other node");
         }
         pair.source.wait_lost();
-        pair.solo();
+        pair.standalone();
         for (name, thread) in barriers {
             assert!(thread.join().is_ok(), "{name} goes on alone");
         }

@@ -10,7 +10,7 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, WriteMode},
-    effect::VolumeNews,
+    effect::VolumeEvent,
 };
 use havre_harness::need;
 
@@ -19,9 +19,9 @@ use super::{Pair, pattern, write_synced};
 /// Fails if the source lost its target.
 #[track_caller]
 fn assert_never_lost(pair: &mut Pair) {
-    let (_, news) = pair.source.running.as_mut().expect("it runs");
-    while let Ok(one) = news.try_recv() {
-        assert!(!matches!(one, VolumeNews::PeerLost { .. }), "{one:?}");
+    let (_, event) = pair.source.running.as_mut().expect("it runs");
+    while let Ok(one) = event.try_recv() {
+        assert!(!matches!(one, VolumeEvent::PeerLost { .. }), "{one:?}");
     }
 }
 
@@ -136,7 +136,7 @@ fn where_only_matches_are_replicated_directories_lead_to_them() {
     // What is compared later follows the same rule.
     pair.target.crash();
     pair.source.wait_lost();
-    pair.solo();
+    pair.standalone();
     fs::rename(source.join("new/b.mdf"), source.join("new/b.txt")).expect("goes");
     fs::create_dir(source.join("last")).expect("mkdir");
     fs::write(source.join("last/d.mdf"), b"d").expect("write");
@@ -182,7 +182,7 @@ fn a_file_with_another_name_that_is_not_replicated_is_replicated() {
     assert_never_lost(&mut pair);
     pair.target.crash();
     pair.source.wait_lost();
-    pair.solo();
+    pair.standalone();
     change(b"two", 200);
     pair.admit(false);
     pair.follow();

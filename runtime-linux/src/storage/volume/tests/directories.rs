@@ -66,7 +66,7 @@ fn an_exclamation_mark_leaves_only_files_that_match_and_the_way_to_them() {
 #[test]
 fn a_bad_expression_is_reported_with_its_text() {
     let fault = ExcludedEntries::new(&config(&[], &["("])).expect_err("invalid");
-    assert!(fault.contains("regexpath=\"(\""), "{fault}");
+    assert!(fault.to_string().contains("regexpath=\"(\""), "{fault}");
 }
 
 #[test]

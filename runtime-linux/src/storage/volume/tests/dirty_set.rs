@@ -1,16 +1,16 @@
 //! Marks come back after a restart until they are cleared.
 
 use havre_core::replication::{
-    intent::MarkId,
-    item::{MarkedItem, ResyncStep},
+    intent::DirtyRegionId,
+    item::{DirtyItem, ResyncStep},
     record::Location,
 };
 use tempfile::tempdir;
 
-use crate::storage::volume::marklog::open_dirty_set;
+use crate::storage::volume::intent_log::open_dirty_set;
 
-fn region(file: &str, index: u32) -> MarkedItem {
-    MarkedItem::Region { file: Location::new(0, file.as_bytes()), index }
+fn region(file: &str, index: u32) -> DirtyItem {
+    DirtyItem::Region { file: Location::new(0, file.as_bytes()), index }
 }
 
 #[test]
@@ -23,13 +23,13 @@ fn marks_and_hints_come_back_until_they_are_cleared() {
     table.hint(hint.clone());
     table.persist(&[one, two]).expect("durable");
     let mut table = open_dirty_set(dir.path(), "marks").expect("open");
-    assert_eq!(table.marks().len(), 2);
-    assert!(table.is_marked(&region("a", 1)));
+    assert_eq!(table.dirty_regions().len(), 2);
+    assert!(table.is_dirty(&region("a", 1)));
     assert_eq!(table.hints(), [hint]);
-    let marks = table.marks();
-    table.clear(&marks);
+    let dirty_regions = table.dirty_regions();
+    table.clear(&dirty_regions);
     let table = open_dirty_set(dir.path(), "marks").expect("open");
-    assert_eq!(table.marks(), []);
+    assert_eq!(table.dirty_regions(), []);
     assert_eq!(table.hints(), []);
 }
 
@@ -59,19 +59,19 @@ fn too_many_marks_become_one_for_everything_until_they_are_cleared() {
     table.set_scope([1; 16]).expect("durable");
     let long = "d".repeat(200);
     for batch in 0..40u32 {
-        let marks: Vec<MarkId> =
+        let dirty_regions: Vec<DirtyRegionId> =
             (0..1000).map(|n| table.id(region(&format!("{long}/{n}"), batch))).collect();
-        table.persist(&marks).expect("durable");
+        table.persist(&dirty_regions).expect("durable");
     }
     let reopen = || {
         let mut table = open_dirty_set(dir.path(), "marks").expect("open");
         table.set_scope([1; 16]).expect("durable");
-        table.marks()
+        table.dirty_regions()
     };
-    assert!(reopen().contains(&MarkId::EVERYTHING));
-    let marks = table.marks();
-    assert_eq!(marks.len(), 40_000, "single marks can still be cleared");
-    table.clear(&marks);
+    assert!(reopen().contains(&DirtyRegionId::EVERYTHING));
+    let dirty_regions = table.dirty_regions();
+    assert_eq!(dirty_regions.len(), 40_000, "single marks can still be cleared");
+    table.clear(&dirty_regions);
     assert_eq!(reopen(), []);
 }
 
@@ -80,17 +80,21 @@ fn everything_is_marked_when_something_else_is_replicated() {
     let dir = tempdir().expect("tempdir");
     let open = || open_dirty_set(dir.path(), "marks").expect("open");
     let mut table = open();
-    let mark = table.id(region("a", 0));
-    table.persist(&[mark]).expect("durable");
+    let dirty_region = table.id(region("a", 0));
+    table.persist(&[dirty_region]).expect("durable");
     table.set_scope([1; 16]).expect("durable");
-    assert_eq!(table.marks(), [mark], "a log that does not know its directories is believed");
+    assert_eq!(
+        table.dirty_regions(),
+        [dirty_region],
+        "a log that does not know its directories is believed"
+    );
     let mut table = open();
     table.set_scope([1; 16]).expect("durable");
-    assert_eq!(table.marks().len(), 1);
+    assert_eq!(table.dirty_regions().len(), 1);
     table.set_scope([2; 16]).expect("durable");
     let mut table = open();
     table.set_scope([2; 16]).expect("durable");
-    assert_eq!(table.marks(), [MarkId::EVERYTHING]);
+    assert_eq!(table.dirty_regions(), [DirtyRegionId::EVERYTHING]);
 }
 
 #[test]
@@ -103,7 +107,7 @@ fn what_was_known_at_the_end_comes_back_until_it_is_forgotten_or_something_else_
     table.set_known(Some(known.clone())).expect("durable");
     assert!(ResyncStep::decode(&[&[0xfe], &known[..]].concat()).is_err(), "no hint");
     let mut table = open();
-    assert_eq!((table.known(), table.marks()), (Some(&known[..]), vec![]));
+    assert_eq!((table.known(), table.dirty_regions()), (Some(&known[..]), vec![]));
     table.set_scope([2; 16]).expect("durable");
     assert_eq!(open().known(), None);
     table.set_known(Some(known)).expect("durable");

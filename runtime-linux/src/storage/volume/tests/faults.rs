@@ -8,7 +8,7 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, WriteMode},
-    effect::{Outcome, VolumeNews, VolumeRequest},
+    effect::{Outcome, VolumeEvent, VolumeRequest},
 };
 use havre_harness::need;
 use havre_replication::files::intent_log::AppendError;
@@ -16,7 +16,7 @@ use rustix::{fs::FallocateFlags, io::Errno};
 use tempfile::{TempDir, tempdir};
 
 use super::{Node, Pair, SyncTrust, ended, pattern, start, write_synced};
-use crate::storage::volume::marklog::open_log;
+use crate::storage::volume::intent_log::open_log;
 
 /// A small file system of its own, so that it can be full.
 struct SmallDisk {
@@ -51,8 +51,8 @@ impl SmallDisk {
 
     /// Has every write to it wait, or go on.
     fn freeze(&self, frozen: bool) {
-        let order = if frozen { "--freeze" } else { "--unfreeze" };
-        let status = std::process::Command::new("fsfreeze").arg(order).arg(&self.mount).status();
+        let command = if frozen { "--freeze" } else { "--unfreeze" };
+        let status = std::process::Command::new("fsfreeze").arg(command).arg(&self.mount).status();
         assert!(status.expect("a part of util-linux, as mount is").success());
     }
 }
@@ -92,7 +92,7 @@ fn a_full_disk_of_the_target_costs_the_replica_and_not_the_application() {
     });
     let reason = pair.source.wait_lost();
     assert!(reason.contains("no room for this copy"), "{reason}");
-    pair.solo();
+    pair.standalone();
     ended(writer);
     let closed = pair.target.ask(VolumeRequest::Close { clean: false });
     assert!(matches!(closed, Outcome::Failed(_)), "a disk that failed is not closed cleanly");
@@ -117,9 +117,9 @@ fn what_a_target_could_not_sync_is_written_again_although_it_reads_as_equal() {
     let path = pair.source.path("d/small");
     let writer = std::thread::spawn(move || write_synced(&path, b"small"));
     pair.source.wait_lost();
-    pair.solo();
+    pair.standalone();
     ended(writer);
-    pair.target.wait(|news| matches!(news, VolumeNews::Failed { .. }).then_some(()));
+    pair.target.wait(|event| matches!(event, VolumeEvent::Failed { .. }).then_some(()));
     // The next daemon of this machine knows it too.
     pair.target.crash();
     let note = pair.target.state.path().join("unsynced");
@@ -145,7 +145,7 @@ fn a_source_whose_sync_failed_stops_and_is_written_again_by_the_other_node() {
     assert!(file.sync_all().is_err(), "the application learns that its data are not safe");
     assert!(file.sync_all().is_err(), "a later sync does not say otherwise");
     drop(file);
-    pair.source.wait(|news| matches!(news, VolumeNews::Failed { .. }).then_some(()));
+    pair.source.wait(|event| matches!(event, VolumeEvent::Failed { .. }).then_some(()));
     assert!(!pair.source.settings.trust.holds());
     // The other node takes over, and this one follows.
     pair.source.ask_ok(VolumeRequest::Close { clean: false });
@@ -180,8 +180,8 @@ fn a_source_that_cannot_trust_its_cache_keeps_every_mark() {
         write_synced(&pair.source.path("f"), &pattern(100_000, 3));
         pair.source.ask_ok(VolumeRequest::Close { clean: true });
         pair.target.crash();
-        let marks = pair.source.settings.open_marks().expect("the log").marks();
-        assert_eq!(marks.is_empty(), trusts, "{marks:?}");
+        let dirty_regions = pair.source.settings.open_dirty_set().expect("the log").dirty_regions();
+        assert_eq!(dirty_regions.is_empty(), trusts, "{dirty_regions:?}");
     }
 }
 
@@ -299,8 +299,8 @@ fn a_mount_that_is_taken_away_while_files_are_open_is_noticed() {
     crate::fuse::unmount(other.path()).expect("unmount");
     file.sync_all().expect("it is served");
     rustix::mount::unmount(&pair.source.dir, rustix::mount::UnmountFlags::DETACH).expect("unmount");
-    let error = pair.source.wait(|news| match news {
-        VolumeNews::Failed { error } => Some(error.clone()),
+    let error = pair.source.wait(|event| match event {
+        VolumeEvent::Failed { error } => Some(error.clone()),
         _ => None,
     });
     assert!(error.contains("was unmounted while it was replicated"), "{error}");
@@ -358,12 +358,12 @@ fn a_directory_that_another_daemon_of_this_machine_replicates_is_left_alone() {
     need::root();
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     // Nobody listens there: the path only tells one daemon from another.
-    pair.source.settings.holder = Some("/nowhere/one".into());
+    pair.source.settings.descriptor_store = Some("/nowhere/one".into());
     pair.source.boot();
     pair.serve();
     let (dir, listen) = (pair.source.dir.clone(), pair.source.settings.listen);
     let mut other = Node::new(dir, BarrierAcknowledgement::Received, WriteMode::Back, listen);
-    other.settings.holder = Some("/nowhere/two".into());
+    other.settings.descriptor_store = Some("/nowhere/two".into());
     other.running = Some(start(other.settings.clone()).expect("a data path"));
     let refused = other.ask(VolumeRequest::Prepare);
     let Outcome::Failed(text) = &refused else { panic!("{refused:?}") };

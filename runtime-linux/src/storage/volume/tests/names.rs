@@ -23,7 +23,7 @@ impl Pair {
     fn cut(&mut self) {
         self.target.crash();
         self.source.wait_lost();
-        self.solo();
+        self.standalone();
     }
 
     /// The source starts anew, without a mark and without a target.

@@ -43,14 +43,14 @@ impl Pair {
         self.target.ask_ok(VolumeRequest::Follow {
             source,
             generation,
-            keep_aside: Some(generation),
+            quarantine_as: Some(generation),
             full: false,
         });
     }
 
     fn wait_for_question(&mut self) -> String {
-        self.target.wait(|news| match news {
-            VolumeNews::Trouble { reason } if reason.contains("paused") => Some(reason.clone()),
+        self.target.wait(|event| match event {
+            VolumeEvent::Trouble { reason } if reason.contains("paused") => Some(reason.clone()),
             _ => None,
         })
     }
@@ -159,8 +159,8 @@ fn a_quarantine_pauses_before_it_fills_the_disk() {
     assert!(pair.wait_for_question().contains("may fill the secondary's disk"));
     // The administrator hoped that most of the data were equal.
     pair.confirm(QuarantineConsent::Quarantine);
-    pair.target.wait(|news| match news {
-        VolumeNews::Failed { error } => error.contains("may fill").then_some(()),
+    pair.target.wait(|event| match event {
+        VolumeEvent::Failed { error } => error.contains("may fill").then_some(()),
         _ => None,
     });
     assert!(fs::read(pair.target.path("table")).expect("it is there") == pattern(26 << 20, 2));
@@ -196,7 +196,7 @@ fn renaming_the_parent_of_an_excluded_path_copies_its_content_and_spares_the_sec
         }
     });
     fs::rename(pair.source.path("p"), pair.source.path("q")).expect("rename");
-    pair.source.wait(|news| matches!(news, VolumeNews::PeerLost { .. }).then_some(()));
+    pair.source.wait(|event| matches!(event, VolumeEvent::PeerLost { .. }).then_some(()));
     pair.restart_after(|_| {});
     assert_eq!(fs::read(pair.target.path("q/local/x")).expect("it was copied"), b"first");
     assert_eq!(fs::read(pair.target.path("p/local/x")).expect("it has stayed"), b"other");

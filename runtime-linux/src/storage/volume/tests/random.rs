@@ -106,7 +106,7 @@ fn torment(seed: u64) {
             0 => {
                 pair.target.crash();
                 pair.source.wait_lost();
-                pair.solo();
+                pair.standalone();
             }
             // The source's daemon dies.
             1 => {

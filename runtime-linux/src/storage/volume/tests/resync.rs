@@ -8,8 +8,8 @@ use std::{
 };
 
 use havre_core::replication::{
-    intent::MarkId,
-    item::{MarkedItem, ResyncStep, StepAnswer},
+    intent::DirtyRegionId,
+    item::{DirtyItem, ResyncStep, StepAnswer},
     record::Location,
     stream::STREAM_PROTOCOL,
 };
@@ -18,7 +18,7 @@ use havre_replication::files::{
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
     exclusions::ExcludedEntries,
-    history::{CopyOrder, MarkedChanges},
+    history::{CopyOrder, DirtyChanges},
     quarantine::{FileQuarantine, ReplicatedFiles},
     resync::{CopyStop, CopyTally, ResyncSource, ResyncTarget, StepLink, copy_size},
 };
@@ -36,7 +36,7 @@ use crate::storage::volume::{
 /// Carries steps to a fixer at once, through their encoding.
 struct Direct {
     places: ReplicatedDirectories,
-    fixer: ResyncTarget,
+    performer: ResyncTarget,
     dirty: DirtySet,
     _state: TempDir,
     written: u64,
@@ -55,7 +55,7 @@ impl Direct {
             self.written += payload.len() as u64;
         }
         let answer = self
-            .fixer
+            .performer
             .step(&mut self.places, &mut self.dirty, &step, payload)
             .map_err(CopyStop::Local)?;
         if let (ResyncStep::Write { .. } | ResyncStep::Compare { .. }, Some(look)) =
@@ -85,7 +85,7 @@ impl StepLink for Direct {
 struct Pair {
     from: TempDir,
     to: TempDir,
-    changes: MarkedChanges,
+    changes: DirtyChanges,
     copier: ResyncSource,
     link: Direct,
 }
@@ -97,14 +97,14 @@ fn places(dir: &Path) -> ReplicatedDirectories {
 impl Pair {
     fn new() -> Self {
         let (from, to) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
-        let changes = MarkedChanges::default();
+        let changes = DirtyChanges::default();
         let copier = ResyncSource::new(places(from.path()), changes.counter(), STREAM_PROTOCOL);
-        let (places, fixer) = (places(to.path()), ResyncTarget::new(None, 0, STREAM_PROTOCOL));
+        let (places, performer) = (places(to.path()), ResyncTarget::new(None, 0, STREAM_PROTOCOL));
         let state = tempdir().expect("tempdir");
         let link = Direct {
             places,
-            fixer,
-            dirty: crate::storage::volume::marklog::open_dirty_set(state.path(), "marks")
+            performer,
+            dirty: crate::storage::volume::intent_log::open_dirty_set(state.path(), "marks")
                 .expect("open"),
             _state: state,
             written: 0,
@@ -125,32 +125,32 @@ impl Pair {
     }
 
     #[track_caller]
-    fn copy(&mut self, item: &MarkedItem) -> CopyTally {
+    fn copy(&mut self, item: &DirtyItem) -> CopyTally {
         self.copy_all(&[item.clone().into()])
     }
 
     #[track_caller]
-    fn copy_all(&mut self, orders: &[CopyOrder]) -> CopyTally {
-        let tally = self.copier.copy(orders, &mut self.link).expect("copied");
+    fn copy_all(&mut self, commands: &[CopyOrder]) -> CopyTally {
+        let tally = self.copier.copy(commands, &mut self.link).expect("copied");
         assert!(self.link.answers.is_empty(), "the next item would take them for its own");
         tally
     }
 
     /// Writes into the source's file as an application does, under the mark of that region.
-    fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> (MarkId, MarkedItem) {
+    fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> (DirtyRegionId, DirtyItem) {
         let file = fs::File::options().write(true).open(self.source(path)).expect("open");
         std::os::unix::fs::FileExt::write_all_at(&file, bytes, offset).expect("write");
-        let mark = MarkId(offset >> 22);
-        let item = MarkedItem::Region { file: at(path), index: mark.0 as u32 };
-        self.changes.begin(mark, &item);
-        self.changes.changed(mark, &item, Some(&(offset..offset + bytes.len() as u64)));
-        (mark, item)
+        let dirty_region = DirtyRegionId(offset >> 22);
+        let item = DirtyItem::Region { file: at(path), index: dirty_region.0 as u32 };
+        self.changes.begin(dirty_region, &item);
+        self.changes.changed(dirty_region, &item, Some(&(offset..offset + bytes.len() as u64)));
+        (dirty_region, item)
     }
 
     #[track_caller]
-    fn copy_marked(&mut self, (mark, item): (MarkId, MarkedItem)) -> CopyTally {
-        let order = self.changes.take(mark, item);
-        self.copy_all(&[order])
+    fn copy_dirty(&mut self, (dirty_region, item): (DirtyRegionId, DirtyItem)) -> CopyTally {
+        let command = self.changes.take(dirty_region, item);
+        self.copy_all(&[command])
     }
 
     #[track_caller]
@@ -163,8 +163,8 @@ fn at(path: &str) -> Location {
     Location::new(0, path.as_bytes())
 }
 
-fn everything() -> MarkedItem {
-    MarkedItem::Tree { directory: at("") }
+fn everything() -> DirtyItem {
+    DirtyItem::Tree { directory: at("") }
 }
 
 fn pattern(len: usize, seed: u8) -> Vec<u8> {
@@ -179,9 +179,9 @@ fn a_region_copies_the_blocks_that_differ() {
     fs::write(it.target("f"), &bytes).expect("write");
     bytes[(5 << 20) + 3] ^= 1;
     fs::write(it.source("f"), &bytes).expect("write");
-    let untouched = it.copy(&MarkedItem::Region { file: at("f"), index: 0 });
+    let untouched = it.copy(&DirtyItem::Region { file: at("f"), index: 0 });
     assert_eq!((untouched.compared, untouched.copied), (4 << 20, 0));
-    let touched = it.copy(&MarkedItem::Region { file: at("f"), index: 1 });
+    let touched = it.copy(&DirtyItem::Region { file: at("f"), index: 1 });
     assert_eq!((touched.compared, touched.copied), (4 << 20, 64 << 10));
     assert_eq!(it.link.written, 64 << 10);
     it.assert_equal();
@@ -193,7 +193,7 @@ fn holes_stay_holes() {
     let file = fs::File::create(it.source("f")).expect("create");
     file.set_len(40 << 20).expect("set_len");
     std::os::unix::fs::FileExt::write_all_at(&file, b"end", (40 << 20) - 3).expect("write");
-    let tally = it.copy(&MarkedItem::Entries { directory: at("") });
+    let tally = it.copy(&DirtyItem::Entries { directory: at("") });
     assert!(tally.copied <= 64 << 10, "{tally:?}");
     let blocks = fs::metadata(it.target("f")).expect("stat").blocks();
     assert!(blocks <= 512, "{blocks} blocks of 512 bytes");
@@ -236,7 +236,7 @@ fn a_huge_file_with_little_in_it_costs_few_questions() {
             old.set_len(size).expect("set_len");
             old.write_all_at(b"old", 5 << 30).expect("write");
         }
-        it.copy(&MarkedItem::File { file: at("f") });
+        it.copy(&DirtyItem::File { file: at("f") });
         assert!(it.link.asked <= 4, "{} questions", it.link.asked);
         assert_only(&it.target("f"), SIZE, &places.map(|at| (at, &b"data"[..])));
     }
@@ -252,7 +252,7 @@ fn holes_between_much_data_are_passed_over_without_questions() {
     file.write_all_at(&vec![1; 1 << 20], 40 << 20).expect("write");
     let old = fs::File::create(it.target("f")).expect("create");
     old.write_all_at(b"old", 200 << 20).expect("write");
-    it.copy(&MarkedItem::File { file: at("f") });
+    it.copy(&DirtyItem::File { file: at("f") });
     assert_eq!(it.link.asked, 2, "the first region, and the one with data");
     assert_only(&it.target("f"), SIZE, &[(40 << 20, &vec![1; 1 << 20])]);
 }
@@ -265,14 +265,14 @@ fn a_file_that_is_removed_meanwhile_is_left() {
     }
     let path = it.source("f");
     it.link.look = Some(Box::new(move || drop(fs::remove_file(&path))));
-    it.copy(&MarkedItem::File { file: at("f") });
+    it.copy(&DirtyItem::File { file: at("f") });
     assert!(it.link.asked <= 2, "{} questions about a file that is gone", it.link.asked);
 }
 
 #[test]
 fn nobody_reads_a_file_before_it_has_its_mode() {
     need::root();
-    for item in [MarkedItem::Region { file: at("f"), index: 0 }, everything()] {
+    for item in [DirtyItem::Region { file: at("f"), index: 0 }, everything()] {
         let mut it = Pair::new();
         fs::write(it.source("f"), pattern(300_000, 1)).expect("write");
         fs::write(it.target("f"), pattern(300_000, 2)).expect("write");
@@ -285,7 +285,7 @@ fn nobody_reads_a_file_before_it_has_its_mode() {
             assert!(!changed || mode & 0o077 == 0, "new content with mode {mode:o}");
         }));
         it.copy(&item);
-        it.copy(&MarkedItem::Attributes { at: at("") });
+        it.copy(&DirtyItem::Attributes { at: at("") });
         it.assert_equal();
     }
 }
@@ -297,7 +297,7 @@ fn a_longer_and_a_shorter_file_become_equal() {
     for (own, other) in [(100, 300_000), (300_000, 100), (200_000, 200_001), (5_000_000, 0)] {
         fs::write(it.source("f"), pattern(own, 1)).expect("write");
         fs::write(it.target("f"), pattern(other, 1)).expect("write");
-        it.copy(&MarkedItem::File { file: at("f") });
+        it.copy(&DirtyItem::File { file: at("f") });
         it.assert_equal();
     }
 }
@@ -309,7 +309,7 @@ fn a_missing_directory_comes_with_everything_in_it() {
     fs::write(it.source("a/b/c/f"), pattern(100_000, 2)).expect("write");
     symlink("f", it.source("a/b/c/s")).expect("symlink");
     fs::set_permissions(it.source("a/b"), fs::Permissions::from_mode(0o1711)).expect("chmod");
-    it.copy(&MarkedItem::Region { file: at("a/b/c/f"), index: 0 });
+    it.copy(&DirtyItem::Region { file: at("a/b/c/f"), index: 0 });
     it.assert_equal();
 }
 
@@ -322,7 +322,7 @@ fn entries_of_other_kinds_are_replaced_and_surplus_ones_removed() {
     fs::write(it.source("x"), b"new").expect("write");
     symlink("x", it.source("y")).expect("symlink");
     fs::create_dir(it.target("y")).expect("mkdir");
-    it.copy(&MarkedItem::Entries { directory: at("") });
+    it.copy(&DirtyItem::Entries { directory: at("") });
     it.assert_equal();
 }
 
@@ -353,8 +353,8 @@ fn a_renamed_directory_is_renamed_rather_than_copied() {
     it.link
         .send(&ResyncStep::Renamed { from: at("old"), to: at("new") }, Vec::new())
         .expect("sent");
-    it.copy(&MarkedItem::Entries { directory: at("") });
-    let tally = it.copy(&MarkedItem::Tree { directory: at("new") });
+    it.copy(&DirtyItem::Entries { directory: at("") });
+    let tally = it.copy(&DirtyItem::Tree { directory: at("new") });
     assert_eq!((tally.copied, it.link.written), (0, 0));
     it.assert_equal();
 }
@@ -371,7 +371,7 @@ fn a_large_directory_is_listed_in_several_steps() {
             fs::write(it.target(&name), name.as_bytes()).expect("write");
         }
     }
-    it.copy(&MarkedItem::Entries { directory: at("") });
+    it.copy(&DirtyItem::Entries { directory: at("") });
     assert!(it.link.asked > 2, "{} steps", it.link.asked);
     it.assert_equal();
 }
@@ -388,8 +388,8 @@ fn extended_attributes_become_equal() {
     set(&it.source("f"), "user.large", &[7; 2000]);
     set(&it.target("f"), "user.two", b"2");
     set(it.from.path(), "user.root", b"r");
-    it.copy(&MarkedItem::Attributes { at: at("f") });
-    it.copy(&MarkedItem::Attributes { at: at("") });
+    it.copy(&DirtyItem::Attributes { at: at("f") });
+    it.copy(&DirtyItem::Attributes { at: at("") });
     it.assert_equal();
 }
 
@@ -413,7 +413,7 @@ fn what_differs_is_kept_aside_once() {
     assert_eq!(fs::read(kept.join("gone/deep/f")).expect("kept"), b"only here");
     assert_eq!(fs::read(kept.join("small")).expect("kept"), b"theirs");
     assert!(fs::read(kept.join("large")).expect("kept") == theirs);
-    assert_eq!(it.link.fixer.kept(), 3);
+    assert_eq!(it.link.performer.kept(), 3);
 }
 
 #[test]
@@ -438,7 +438,7 @@ fn names_of_one_file_stay_together_whatever_is_there_already() {
             fs::write(it.target(name), b"x").expect("write");
         }
         it.copy(&everything());
-        it.copy(&MarkedItem::Attributes { at: at("") });
+        it.copy(&DirtyItem::Attributes { at: at("") });
         it.assert_equal();
     }
 }
@@ -458,9 +458,9 @@ fn a_name_does_not_join_the_file_that_took_the_place_of_its_own() {
         let file = it.source(replaced).join("f");
         fs::remove_file(&file).expect("unlink");
         fs::write(&file, pattern(200_000, 2)).expect("write");
-        it.copy(&MarkedItem::Entries { directory: at(replaced) });
+        it.copy(&DirtyItem::Entries { directory: at(replaced) });
         for name in directories.into_iter().filter(|name| *name != replaced) {
-            it.copy(&MarkedItem::Entries { directory: at(name) });
+            it.copy(&DirtyItem::Entries { directory: at(name) });
         }
         it.assert_equal();
     }
@@ -487,9 +487,9 @@ fn file_capabilities_outlive_writes_and_a_change_of_the_owner() {
     program(&it.target("owner"), &bytes, 0);
     program(&it.target("small"), &bytes[..10], 0);
     program(&it.target("region"), &pattern(5 << 20, 2), 1000);
-    it.copy(&MarkedItem::Entries { directory: at("") });
-    it.copy(&MarkedItem::Region { file: at("region"), index: 1 });
-    it.copy(&MarkedItem::Attributes { at: at("") });
+    it.copy(&DirtyItem::Entries { directory: at("") });
+    it.copy(&DirtyItem::Region { file: at("region"), index: 1 });
+    it.copy(&DirtyItem::Attributes { at: at("") });
     it.assert_equal();
 }
 
@@ -505,7 +505,7 @@ fn any_two_trees_become_equal() {
         own.make(it.from.path());
         other.make(it.to.path());
         it.copy(&everything());
-        it.copy(&MarkedItem::Attributes { at: at("") });
+        it.copy(&DirtyItem::Attributes { at: at("") });
         it.assert_equal();
         let again = it.copy(&everything());
         prop_assert_eq!(again.copied, 0, "nothing differs any more");

@@ -54,7 +54,7 @@ fn the_target_has_the_marks_of_the_last_writes_in_its_own_log() {
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     write_synced(&pair.source.path("new"), b"written after a snapshot");
     part(&mut pair);
-    assert_ne!(pair.target.settings.open_marks().expect("the log").marks(), []);
+    assert_ne!(pair.target.settings.open_dirty_set().expect("the log").dirty_regions(), []);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn what_was_shipped_and_never_arrived_is_not_forgotten_over_later_pages() {
     let file = OpenOptions::new().write(true).open(pair.source.path("big")).expect("open");
     file.write_all_at(b"lost", 5 * MIB).expect("write");
     drop(file);
-    pair.solo();
+    pair.standalone();
     change(&pair.source, 6 * MIB);
     come_back(pair, false);
 }
@@ -106,8 +106,8 @@ fn the_cap_holds_within_one_file() {
     pair.serve();
     pair.admit(true);
     pair.follow();
-    let progress = pair.source.wait(|news| match news {
-        VolumeNews::Progress(progress) if progress.bytes_copied > 0 => Some(*progress),
+    let progress = pair.source.wait(|event| match event {
+        VolumeEvent::Progress(progress) if progress.bytes_copied > 0 => Some(*progress),
         _ => None,
     });
     let allowed = (progress.elapsed.as_secs() + 3) * (256 << 10);

@@ -8,16 +8,16 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, WriteMode},
-    effect::VolumeNews,
+    effect::VolumeEvent,
     ids::OpId,
-    replication::source::SourceOrder,
+    replication::source::SourceCommand,
 };
 use havre_harness::need;
 use havre_replication::driver::{SourceDriver as _, TargetDriver as _};
 
 use super::{
     super::{source::SourceDataPath, target::TargetDataPath},
-    Node, PATIENCE, Pair, assert_equal, generation, pattern,
+    Node, Pair, WAIT_LIMIT, assert_equal, generation, pattern,
 };
 use crate::{process::waker::Waker, storage::volume::testkit::Tree};
 
@@ -25,7 +25,7 @@ fn start(node: &Node) -> SourceDataPath {
     let waker = Arc::new(Waker::new().expect("a descriptor"));
     let made = SourceDataPath::start(
         &node.settings,
-        node.settings.open_marks().expect("a log"),
+        node.settings.open_dirty_set().expect("a log"),
         generation(1),
         &waker,
     );
@@ -40,10 +40,10 @@ fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
     let pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     fs::write(pair.source.path("big"), pattern(4 * KEPT_MAX, 3)).expect("write");
     let mut source = start(&pair.source);
-    source.command(OpId(1), SourceOrder::Admit { full: true });
+    source.command(OpId(1), SourceCommand::Admit { full: true });
     let waker = Arc::new(Waker::new().expect("a descriptor"));
     let settings = &pair.target.settings;
-    let table = settings.open_marks().expect("a log");
+    let table = settings.open_dirty_set().expect("a log");
     let target = TargetDataPath::start(settings, table, generation(1), &waker);
     let mut target = target.unwrap_or_else(|(_, error)| panic!("{error}"));
     let begun = Instant::now();
@@ -52,7 +52,7 @@ fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
         if source.kept_bytes() < 1 << 18 {
             target.turn();
         }
-        assert!(begun.elapsed() < PATIENCE, "nothing is copied");
+        assert!(begun.elapsed() < WAIT_LIMIT, "nothing is copied");
     }
     let (mut kept, mut still) = (0, 0);
     while still < 200 {
@@ -62,11 +62,11 @@ fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
         assert!(kept < KEPT_MAX, "{kept} bytes wait for the target");
         std::thread::sleep(Duration::from_millis(1));
     }
-    let caught_up = |news: &VolumeNews| matches!(news, VolumeNews::CaughtUp { .. });
+    let caught_up = |event: &VolumeEvent| matches!(event, VolumeEvent::CaughtUp { .. });
     while !target.state().reports.events.iter().any(caught_up) {
         let active = source.turn() | target.turn();
         assert!(
-            begun.elapsed() < 3 * PATIENCE,
+            begun.elapsed() < 3 * WAIT_LIMIT,
             "it does not go on: {:?}",
             source.state.reports.events
         );
@@ -91,10 +91,10 @@ fn a_mount_that_somebody_takes_away_is_told_once_and_waited_for_no_more() {
     let begun = Instant::now();
     while source.state.reports.events.is_empty() {
         source.turn();
-        assert!(begun.elapsed() < PATIENCE, "nobody noticed");
+        assert!(begun.elapsed() < WAIT_LIMIT, "nobody noticed");
     }
     assert!(!source.turn(), "nothing is left to do");
-    let [VolumeNews::Failed { error }] = &source.state.reports.events[..] else {
+    let [VolumeEvent::Failed { error }] = &source.state.reports.events[..] else {
         panic!("{:?}", source.state.reports.events)
     };
     assert!(error.contains("was unmounted while it was replicated"), "{error}");
@@ -119,9 +119,9 @@ fn what_lies_on_another_file_system_is_told_when_it_is_asked_for() {
     }
     let error = application.join().expect("no panic");
     assert_eq!(error.kind(), std::io::ErrorKind::CrossesDevices);
-    let news = std::mem::take(&mut source.state.reports.events);
+    let event = std::mem::take(&mut source.state.reports.events);
     source.end(&node.settings);
     crate::fuse::unmount(&inside).expect("unmount");
-    let [VolumeNews::Warning(text)] = &news[..] else { panic!("{news:?}") };
+    let [VolumeEvent::Warning(text)] = &event[..] else { panic!("{event:?}") };
     assert!(text.contains(": inside is another file system"), "{text}");
 }

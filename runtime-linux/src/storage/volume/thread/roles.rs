@@ -2,19 +2,21 @@
 
 use havre_core::{
     config::module::ReplicatedConfig,
-    effect::{Outcome, VolumeNews},
+    effect::{Outcome, VolumeEvent},
     generation::{Generation, Origin},
-    replication::intent::MarkId,
+    replication::intent::DirtyRegionId,
 };
 use havre_replication::files::dirty_set::DirtySet;
 
 use super::{DataPathRole, VolumeThread};
 use crate::storage::volume::{
+    error::VolumeError,
     label::DirectoryFinding,
-    mounting, readonly,
+    mounting,
+    offline_changes::KnownCopyState,
+    readonly,
     source::SourceDataPath,
     target::{TargetDataPath, duty},
-    unseen::KnownCopyState,
     usable,
 };
 
@@ -48,17 +50,17 @@ impl VolumeThread {
         }
     }
 
-    fn take_table(&mut self) -> Result<DirtySet, String> {
+    fn take_table(&mut self) -> Result<DirtySet, VolumeError> {
         self.become_idle();
         if let Some(table) = self.table.take() {
             return Ok(table);
         }
-        let explain = |error| format!("intent log: {error}");
-        let opened = self.settings.open_marks();
-        let mut table = opened.map_err(|error| explain(error.to_string()))?;
-        table.set_scope(self.settings.scope()).map_err(explain)?;
+
+        let opened = self.settings.open_dirty_set();
+        let mut table = opened.map_err(|error| VolumeError::during("intent log", error))?;
+        table.set_scope(self.settings.scope())?;
         if !self.settings.trust.holds() {
-            table.rewrite().map_err(explain)?;
+            table.rewrite()?;
         }
         Ok(table)
     }
@@ -67,12 +69,12 @@ impl VolumeThread {
         match self.prepare() {
             Ok(None) => Outcome::Done,
             Ok(Some(foreign)) => Outcome::Foreign(foreign),
-            Err(error) => Outcome::Failed(error),
+            Err(error) => Outcome::Failed(error.to_string()),
         }
     }
 
     /// `Some`: the directories can be used and hold another copy than the record tells of.
-    fn prepare(&mut self) -> Result<Option<String>, String> {
+    fn prepare(&mut self) -> Result<Option<String>, VolumeError> {
         usable::check_limits()?;
         for config in &self.settings.rfs.directories {
             if mounting::is_held(&self.settings, &config.dir) {
@@ -94,7 +96,7 @@ impl VolumeThread {
         }
         let kept = duty::at_module_start(&self.settings, is_held);
         // Nobody listens only while the daemon ends.
-        let _ = self.news.send(VolumeNews::KeptAside(kept));
+        let _ = self.event.send(VolumeEvent::QuarantinedFiles(kept));
         Ok(foreign)
     }
 
@@ -105,14 +107,14 @@ impl VolumeThread {
     }
 
     /// Which copy lies in the directories; `Some`: not the one that the record tells of.
-    fn look(&mut self) -> Result<Option<String>, String> {
+    fn look(&mut self) -> Result<Option<String>, VolumeError> {
         self.labels.settle();
         let mut foreign = Vec::new();
         for config in self.bare() {
             match self.labels.look(&config.dir) {
                 DirectoryFinding::Known | DirectoryFinding::Unlabelled => {}
                 DirectoryFinding::Foreign(text) => foreign.push(text),
-                DirectoryFinding::Unavailable(text) => return Err(text),
+                DirectoryFinding::Unavailable(text) => return Err(VolumeError::Label(text)),
             }
         }
         Ok((!foreign.is_empty()).then(|| foreign.join("; ")))
@@ -132,7 +134,7 @@ impl VolumeThread {
         &mut self,
         generation: Generation,
         held: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), VolumeError> {
         self.probed.changing();
         let mut table = self.take_table()?;
         let bare = self.bare();
@@ -141,7 +143,7 @@ impl VolumeThread {
             usable::check(&self.settings, config)
         });
         let foreign = match looked.and_then(|()| self.look()) {
-            Ok(Some(text)) if generation.origin != Origin::Forced => Err(text),
+            Ok(Some(text)) if generation.origin != Origin::Forced => Err(VolumeError::Label(text)),
             other => other,
         };
         let foreign = match foreign {
@@ -162,9 +164,9 @@ impl VolumeThread {
     pub(super) fn become_target(
         &mut self,
         generation: Generation,
-        keep_aside: Option<Generation>,
+        quarantine_as: Option<Generation>,
         full: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), VolumeError> {
         self.probed.changing();
         let mut table = self.take_table()?;
         self.end_left_mounts();
@@ -175,11 +177,12 @@ impl VolumeThread {
         });
         let known = looked.and_then(|()| self.look()).and_then(|foreign| {
             let (settings, labels) = (&self.settings, &self.labels);
-            duty::before_following(settings, labels, &mut table, generation, keep_aside)?;
+            duty::before_following(settings, labels, &mut table, generation, quarantine_as)?;
             self.know_copy(&mut table, &directories, foreign.is_some())
         });
-        let known =
-            known.and_then(|()| if full { table.persist(&[MarkId::EVERYTHING]) } else { Ok(()) });
+        let known = known.and_then(|()| {
+            if full { Ok(table.persist(&[DirtyRegionId::EVERYTHING])?) } else { Ok(()) }
+        });
         if let Err(error) = known {
             return self.set_role(Err((table, error)));
         }
@@ -194,9 +197,9 @@ impl VolumeThread {
         table: &mut DirtySet,
         directories: &[ReplicatedConfig],
         foreign: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), VolumeError> {
         if foreign {
-            table.persist(&[MarkId::EVERYTHING])?;
+            table.persist(&[DirtyRegionId::EVERYTHING])?;
         } else if table.known().is_none()
             && directories.len() == self.settings.rfs.directories.len()
             && let Some(known) = self.labels.known(&self.settings)
@@ -210,8 +213,8 @@ impl VolumeThread {
 
     fn set_role(
         &mut self,
-        made: Result<DataPathRole<SourceDataPath, TargetDataPath>, (DirtySet, String)>,
-    ) -> Result<(), String> {
+        made: Result<DataPathRole<SourceDataPath, TargetDataPath>, (DirtySet, VolumeError)>,
+    ) -> Result<(), VolumeError> {
         match made {
             Ok(mut role) => {
                 match &mut role {

@@ -110,7 +110,7 @@ impl ModelHost {
 }
 
 impl DiskHost for ModelHost {
-    fn patience(&self) -> Duration {
+    fn grace_period(&self) -> Duration {
         let state = self.state();
         Duration::from_secs(if state.is_impatient || state.is_broken() { 0 } else { 120 })
     }

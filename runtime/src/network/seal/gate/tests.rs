@@ -4,7 +4,7 @@ use std::{cell::RefCell, net::SocketAddr};
 
 use havre_core::{
     ids::{ClusterId, LinkId, ModuleId},
-    wire::message::ClaimVerdict,
+    wire::message::ClaimDecision,
 };
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ use crate::network::{redacted::Redacted, seal::MemberIdentity};
 const ONE: NodeId = NodeId(0);
 const TWO: NodeId = NodeId(1);
 const MESSAGE: Message =
-    Message::ClaimReply { module: ModuleId(1), nonce: 1, verdict: ClaimVerdict::Granted };
+    Message::ClaimReply { module: ModuleId(1), nonce: 1, verdict: ClaimDecision::Granted };
 
 #[derive(Default)]
 struct Outbox(RefCell<Vec<Vec<u8>>>);
@@ -61,7 +61,7 @@ type Received = Result<GateOutcome, Rejected>;
 impl Member {
     fn receive(&mut self, ms: u64, from: SocketAddr, bytes: Vec<u8>) -> Received {
         let (now, datagram) = (Instant::from_millis(ms), Datagram { link: LinkId(0), from, bytes });
-        self.gate.receive(now, &mut self.sealer, (&self.outbox, &self.peers), &datagram)
+        self.gate.receive(now, &mut self.sealer, &self.outbox, &self.peers, &datagram)
     }
 
     /// Sends a message. Returns whether it was admitted, and the outcome of the answering notice.

@@ -4,7 +4,7 @@ use havre_core::ids::ClusterId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::network::cluster::authority::Authority;
+use crate::network::cluster::authority::ClusterCa;
 
 /// The present year of the tests' certificates.
 const YEAR: i32 = 2026;
@@ -13,14 +13,14 @@ fn nodes() -> Vec<String> {
     vec!["node1".to_owned(), "Node_2".to_owned(), "node3".to_owned()]
 }
 
-fn member(authority: &Authority, name: &str) -> StreamSecurity {
+fn member(authority: &ClusterCa, name: &str) -> StreamSecurity {
     let issued = authority.issue(name).expect("issues");
     StreamSecurity::new(authority.certificate(), &issued.pem, &issued.key_pem, nodes(), name)
         .expect("good")
 }
 
-fn authority(year: i32) -> Authority {
-    Authority::create(ClusterId(1), year).expect("creates")
+fn authority(year: i32) -> ClusterCa {
+    ClusterCa::create(ClusterId(1), year).expect("creates")
 }
 
 /// What the connecting and the accepting side make of each other; `Ok` is the name of the peer
@@ -116,8 +116,8 @@ fn an_expired_certificate_is_named_with_its_end() {
 #[test]
 fn a_member_outside_of_the_configuration_is_refused() {
     let authority = authority(YEAR);
-    let (stranger, two) = (member(&authority, "node9"), member(&authority, "Node_2"));
-    assert_eq!(meet(&stranger, &two, 1).1, Err(TlsError::UnknownNode));
+    let (outsider, two) = (member(&authority, "node9"), member(&authority, "Node_2"));
+    assert_eq!(meet(&outsider, &two, 1).1, Err(TlsError::UnknownNode));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn members_trust_each_other_while_their_certificates_are_changed() {
                <node name=\"node3\" addr=\"127.0.0.2\"/></lan></lans></cluster>";
     let made =
         crate::network::cluster::create(std::path::Path::new("c"), xml, "node1", 1).expect("good");
-    let bundle = |authority: &Authority, name: &str| {
+    let bundle = |authority: &ClusterCa, name: &str| {
         let issued = authority.issue(name).expect("issues");
         let bundle = crate::network::cluster::Bundle {
             name: name.to_owned(),

@@ -31,6 +31,18 @@ enum Host {
     Name(String),
 }
 
+/// A network, and the host name that this node has on it.
+struct NamedNetwork<'a> {
+    lan: &'a LocalNetwork,
+    name: &'a str,
+}
+
+/// The other members' addresses on a network, and the addresses that this node must not choose.
+struct KnownAddresses<'a> {
+    members: &'a [IpAddr],
+    taken: &'a [IpAddr],
+}
+
 impl Host {
     fn of(text: &str) -> Self {
         literal(text).map_or_else(|| Self::Name(text.to_owned()), Self::Address)
@@ -173,7 +185,13 @@ impl LocalNetworks {
                 Some(Host::Address(addr)) => vec![*addr],
                 Some(Host::Name(name)) => {
                     let present = [index * 2, index * 2 + 1].map(present);
-                    self.own_addresses((lan, name), present, (&all, &taken), (has, &mut wanted))
+                    self.own_addresses(
+                        NamedNetwork { lan, name },
+                        present,
+                        KnownAddresses { members: &all, taken: &taken },
+                        has,
+                        &mut wanted,
+                    )
                 }
                 None => all.iter().map(|member| unspecified(member.is_ipv4())).collect(),
             };
@@ -310,10 +328,11 @@ impl LocalNetworks {
     /// each family.
     fn own_addresses(
         &self,
-        (lan, name): (&LocalNetwork, &str),
+        NamedNetwork { lan, name }: NamedNetwork<'_>,
         present: [Option<IpAddr>; 2],
-        (members, taken): (&[IpAddr], &[IpAddr]),
-        (has, wanted): (&impl Fn(IpAddr) -> bool, &mut AddressPlan),
+        KnownAddresses { members, taken }: KnownAddresses<'_>,
+        has: &impl Fn(IpAddr) -> bool,
+        wanted: &mut AddressPlan,
     ) -> Vec<IpAddr> {
         let known = self.names.known(name);
         let choice = |present| AddressChoice { named: &known.addresses, members, present, taken };

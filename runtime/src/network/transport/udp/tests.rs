@@ -90,13 +90,13 @@ fn datagrams_that_wait_in_the_socket_are_taken_without_waiting() {
 fn a_port_in_use_and_a_missing_address_are_told_apart_and_tried_again() {
     on_runtime(async {
         let config = config(&[["127.0.0.1", "127.0.0.2"], ["192.0.2.1", "192.0.2.2"]]);
-        let stranger = std::net::UdpSocket::bind(("127.0.0.1", config.port)).expect("it is free");
+        let outsider = std::net::UdpSocket::bind(("127.0.0.1", config.port)).expect("it is free");
         let net = open(&config, 0);
         assert_eq!(net.local_address(), None);
         let [taken, missing] = &net.problems()[..] else { panic!("{:?}", net.problems()) };
         assert!(taken.contains("is in use on 127.0.0.1: stop the other program"), "{taken}");
         assert!(missing.contains("192.0.2.1: set it"), "{missing}");
-        drop(stranger);
+        drop(outsider);
         assert!(net.look().is_none());
         assert_eq!(net.local_address(), Some(SocketAddr::from(([127, 0, 0, 1], config.port))));
         assert_eq!(net.problems().len(), 1);
@@ -155,7 +155,7 @@ fn names_that_nobody_knows_keep_no_node_and_no_witness_from_starting() {
             assert!(known, "{name}: {problems:?}");
         }
         assert!(told.borrow().is_empty(), "it may end by itself");
-        let later = Instant::now() + PATIENCE;
+        let later = Instant::now() + WAIT_LIMIT;
         net.note(later, problems.clone());
         net.note(later, problems.clone());
         assert_eq!(*told.borrow(), problems);

@@ -66,7 +66,7 @@ fn a_full_resync_skips_only_what_is_a_hole_on_both_nodes() {
     plant(&target, 1, [15]);
     plant(&source, 0, [2, 500 * 1020, 500 * 1030, 900_000]);
     source.serve(2);
-    source.order(VolumeRequest::Admit { peer: havre_core::ids::NodeId(1), full: true });
+    source.command(VolumeRequest::Admit { peer: havre_core::ids::NodeId(1), full: true });
     assert_eq!(target.catch_up(2), 4 * PIECE_BYTES as u64);
     assert_equal(&source, &target);
 }
@@ -93,9 +93,9 @@ fn an_initial_sync_knows_its_whole_size_from_the_start() {
         source.serve(1);
         pretend_protocol(&mut target, protocol);
         target.follow(1, None);
-        let mut news = std::iter::repeat_with(|| target.hear("Progress"));
-        let progress = news.find_map(|news| match news {
-            VolumeNews::Progress(progress) if progress.bytes_done > 1 << 28 => Some(progress),
+        let mut event = std::iter::repeat_with(|| target.hear("Progress"));
+        let progress = event.find_map(|event| match event {
+            VolumeEvent::Progress(progress) if progress.bytes_done > 1 << 28 => Some(progress),
             _ => None,
         });
         assert!(progress.is_some_and(|told| told.bytes_total.abs_diff(1 << 40) < 1 << 30));

@@ -10,7 +10,7 @@ use std::{
 
 use havre_core::{
     config::module::BarrierAcknowledgement,
-    effect::{VolumeNews, VolumeRequest},
+    effect::{VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::NodeId,
     rng::Rng,
@@ -32,13 +32,13 @@ use crate::{
 pub(super) const SIZES: [u64; 2] = [(8 << 20) + (68 << 10), 64 << 20];
 
 pub(super) struct TestNode {
-    volume: Option<(BlockVolume, UnboundedReceiver<VolumeNews>)>,
+    volume: Option<(BlockVolume, UnboundedReceiver<VolumeEvent>)>,
     pub(super) settings: BlockSettings,
     _folder: tempfile::TempDir,
 }
 
 pub(super) const fn generation(number: u32) -> Generation {
-    Generation { number, creator: NodeId(0), nonce: 0, origin: Origin::Solo }
+    Generation { number, creator: NodeId(0), nonce: 0, origin: Origin::Standalone }
 }
 
 fn clock() -> Instant {
@@ -78,55 +78,55 @@ pub(super) fn pair(contract: BarrierAcknowledgement) -> [TestNode; 2] {
 }
 
 impl TestNode {
-    pub(super) fn try_order(&self, request: VolumeRequest) -> Result<(), String> {
+    pub(super) fn try_command(&self, request: VolumeRequest) -> Result<(), String> {
         let (volume, _) = self.volume.as_ref().expect("it runs");
-        volume.order_and_wait(request).map_err(|error| error.to_string())
+        volume.send_command_and_wait(request).map_err(|error| error.to_string())
     }
 
     #[track_caller]
-    pub(super) fn order(&self, request: VolumeRequest) {
-        assert_eq!(self.try_order(request), Ok(()));
+    pub(super) fn command(&self, request: VolumeRequest) {
+        assert_eq!(self.try_command(request), Ok(()));
     }
 
     #[track_caller]
     pub(super) fn serve(&self, number: u32) {
-        self.order(VolumeRequest::Serve { generation: generation(number), held: false });
-        self.order(VolumeRequest::Admit { peer: NodeId(1), full: false });
+        self.command(VolumeRequest::Serve { generation: generation(number), held: false });
+        self.command(VolumeRequest::Admit { peer: NodeId(1), full: false });
     }
 
     pub(super) fn close(&self) {
-        self.order(VolumeRequest::Close { clean: true });
+        self.command(VolumeRequest::Close { clean: true });
     }
 
-    pub(super) fn follow(&mut self, number: u32, keep_aside: Option<Generation>) {
+    pub(super) fn follow(&mut self, number: u32, quarantine_as: Option<Generation>) {
         self.close();
-        while self.volume.as_mut().is_some_and(|(_, news)| news.try_recv().is_ok()) {}
+        while self.volume.as_mut().is_some_and(|(_, event)| event.try_recv().is_ok()) {}
         let (source, generation) = (NodeId(0), generation(number));
-        self.order(VolumeRequest::Follow { source, generation, keep_aside, full: false });
+        self.command(VolumeRequest::Follow { source, generation, quarantine_as, full: false });
     }
 
     /// Returns the bytes that were copied.
     pub(super) fn catch_up(&mut self, number: u32) -> u64 {
         self.follow(number, None);
-        let VolumeNews::CaughtUp { bytes_copied, .. } = self.hear("CaughtUp") else { panic!() };
+        let VolumeEvent::CaughtUp { bytes_copied, .. } = self.hear("CaughtUp") else { panic!() };
         bytes_copied
     }
 
     #[track_caller]
-    pub(super) fn hear(&mut self, words: &str) -> VolumeNews {
-        let (_, news) = self.volume.as_mut().expect("it runs");
+    pub(super) fn hear(&mut self, words: &str) -> VolumeEvent {
+        let (_, event) = self.volume.as_mut().expect("it runs");
         let mut last = None;
         until(words, || {
-            last = news.try_recv().ok().inspect(|news| println!("{news:?}"));
+            last = event.try_recv().ok().inspect(|event| println!("{event:?}"));
             format!("{last:?}").contains(words)
         });
         last.expect("it has those words")
     }
 
     /// The news that nobody has heard yet.
-    pub(super) fn news(&mut self) -> Vec<VolumeNews> {
-        let (_, news) = self.volume.as_mut().expect("it runs");
-        std::iter::from_fn(|| news.try_recv().ok()).collect()
+    pub(super) fn event(&mut self) -> Vec<VolumeEvent> {
+        let (_, event) = self.volume.as_mut().expect("it runs");
+        std::iter::from_fn(|| event.try_recv().ok()).collect()
     }
 
     pub(super) fn access(&self) -> DiskAccess {

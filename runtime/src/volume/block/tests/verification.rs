@@ -4,12 +4,12 @@ use havre_core::replication::item::DifferenceKind;
 
 use super::*;
 use crate::volume::verification::{
-    VerificationActivity, VerificationReport, VerifyOrder, give_order, report_of,
+    VerificationActivity, VerificationReport, VerifyCommand, give_command, report_of,
 };
 
-fn order(node: &TestNode, order: VerifyOrder) -> Result<(), String> {
+fn command(node: &TestNode, command: VerifyCommand) -> Result<(), havre_core::status::Refusal> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    runtime.block_on(give_order(&node.settings.notes, order))
+    runtime.block_on(give_command(&node.settings.notes, command))
 }
 
 fn report(node: &TestNode) -> VerificationReport {
@@ -22,7 +22,7 @@ fn ended(node: &TestNode) -> VerificationReport {
 }
 
 fn verified(node: &TestNode) -> VerificationReport {
-    assert_eq!(order(node, VerifyOrder::Start), Ok(()));
+    assert_eq!(command(node, VerifyCommand::Start), Ok(()));
     ended(node)
 }
 
@@ -60,11 +60,11 @@ fn rotten_regions_are_found_remembered_by_both_nodes_and_repaired() {
     assert_eq!(found.len(), 2, "one for each region: {found:?}");
     assert!(found.iter().all(|difference| difference.kind == DifferenceKind::Content));
     target.hear("Verification { differences: 2");
-    assert!(order(&target, VerifyOrder::Repair).is_err(), "the primary gives the orders");
+    assert!(command(&target, VerifyCommand::Repair).is_err(), "the primary gives the orders");
 
-    assert_eq!(order(&source, VerifyOrder::Repair), Ok(()));
+    assert_eq!(command(&source, VerifyCommand::Repair), Ok(()));
     target.hear("PeerLost");
-    source.order(VolumeRequest::Solo { generation: generation(2) });
+    source.command(VolumeRequest::Standalone { generation: generation(2) });
     target.catch_up(2);
     assert_eq!(ended(&source).differences, []);
     let kept = std::fs::read_dir(target.settings.images[1].with_file_name("diverged"));

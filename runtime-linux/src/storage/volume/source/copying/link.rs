@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use havre_core::replication::{
-    intent::MarkId,
+    intent::DirtyRegionId,
     item::{BLOCK_BYTES, ResyncStep, StepAnswer},
 };
 use havre_replication::files::{
@@ -60,7 +60,7 @@ impl PayloadPool {
 /// The thread's end of the channels.
 pub(super) struct ChannelLink {
     /// On whose account steps are sent.
-    pub(super) item: MarkId,
+    pub(super) item: DirtyRegionId,
     steps: Vec<EncodedStep>,
     bytes: u64,
     passed: u64,
@@ -78,7 +78,7 @@ impl ChannelLink {
     ) -> (Self, Receiver<CopyingReport>, Sender<StepAnswer>) {
         let (reports, taken) = sync_channel(BATCHES_MAX);
         let (given, answers) = channel();
-        let (item, steps, waker) = (MarkId::default(), Vec::new(), Arc::clone(waker));
+        let (item, steps, waker) = (DirtyRegionId::default(), Vec::new(), Arc::clone(waker));
         (Self { item, steps, bytes: 0, passed: 0, reports, answers, pool, waker }, taken, given)
     }
 

@@ -8,7 +8,7 @@ impl Pair {
     /// Starts an attempt at a resync that quarantines.
     pub(super) fn quarantine(&mut self, replicated: ReplicatedFiles) {
         let aside = FileQuarantine::new("g3", [0].into(), replicated);
-        self.link.fixer = ResyncTarget::new(Some(aside), 0, STREAM_PROTOCOL);
+        self.link.performer = ResyncTarget::new(Some(aside), 0, STREAM_PROTOCOL);
         self.next_pass();
     }
 

@@ -18,8 +18,8 @@ fn pages_that_are_known_to_differ_are_sent_and_nothing_else_is_read() {
     std::os::unix::fs::FileExt::write_all_at(&target, b"unmarked", 6 << 20).expect("write");
     it.write("f", (5 << 20) + 4095, b"xy");
     let marked = it.write("f", 7 << 20, b"z");
-    assert_eq!(it.copy_marked(marked).copied, 3 * 4096);
-    assert_eq!(it.copy(&MarkedItem::File { file: at("f") }).copied, 64 << 10);
+    assert_eq!(it.copy_dirty(marked).copied, 3 * 4096);
+    assert_eq!(it.copy(&DirtyItem::File { file: at("f") }).copied, 64 << 10);
     it.assert_equal();
 }
 
@@ -28,7 +28,7 @@ fn known_pages_of_a_file_that_the_target_lacks_bring_all_of_it() {
     let mut it = equal_files(9 << 20);
     fs::remove_file(it.target("f")).expect("unlink");
     let marked = it.write("f", 5 << 20, b"x");
-    assert_eq!(it.copy_marked(marked).copied, 9 << 20);
+    assert_eq!(it.copy_dirty(marked).copied, 9 << 20);
     it.assert_equal();
 }
 
@@ -37,19 +37,19 @@ fn what_came_with_its_whole_file_is_not_sent_again_unless_it_changed_since() {
     let mut it = Pair::new();
     fs::write(it.source("f"), pattern(9 << 20, 1)).expect("write");
     let before = it.write("f", 5 << 20, b"before");
-    it.copy(&MarkedItem::Entries { directory: at("") });
+    it.copy(&DirtyItem::Entries { directory: at("") });
     let after = it.write("f", 8 << 20, b"after");
-    assert_eq!(it.copy_marked(before), CopyTally::default());
-    assert_eq!(it.copy_marked(after).copied, 4096);
+    assert_eq!(it.copy_dirty(before), CopyTally::default());
+    assert_eq!(it.copy_dirty(after).copied, 4096);
     it.assert_equal();
 }
 
 #[test]
 fn several_regions_are_asked_about_at_once() {
     let mut it = equal_files(20 << 20);
-    it.copy_all(&[0, 1, 2].map(|index| MarkedItem::Region { file: at("f"), index }.into()));
+    it.copy_all(&[0, 1, 2].map(|index| DirtyItem::Region { file: at("f"), index }.into()));
     assert_eq!(std::mem::take(&mut it.link.open_most), 3);
-    it.copy(&MarkedItem::File { file: at("f") });
+    it.copy(&DirtyItem::File { file: at("f") });
     assert_eq!(it.link.open_most, 4, "all after the first");
 }
 
@@ -79,6 +79,6 @@ fn a_new_file_does_not_keep_the_list_that_its_directory_hands_down() {
     fs::write(it.source("d/older"), b"than the list").expect("write");
     let (name, flags) = ("system.posix_acl_default", rustix::fs::XattrFlags::empty());
     rustix::fs::setxattr(it.source("d"), name, &list, flags).expect("setxattr");
-    it.copy(&MarkedItem::Entries { directory: at("") });
+    it.copy(&DirtyItem::Entries { directory: at("") });
     it.assert_equal();
 }

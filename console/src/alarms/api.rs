@@ -1,0 +1,177 @@
+//! The routes of alarms, and what pages share with them.
+
+use std::{cmp::Reverse, time::Duration};
+
+use axum::{
+    Extension, Json,
+    extract::State,
+    routing::{get, post},
+};
+use futures_util::future::join_all;
+use havre_runtime::api::routes::{Caller, RefusedRequest};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{
+    channel::{self, AlarmChannel, NewAlarmChannel},
+    courier,
+    failure::AlarmFailure,
+    message::{AlarmMessage, one_line},
+    outbox::{AlarmDelivery, DeliveryStage},
+    words,
+};
+use crate::{
+    alarms::AlarmState,
+    context::{Console, ConsoleState},
+    routes::{ApiOperation, RouteTable},
+    visit::AccountRole::{Admin, Control, Monitor},
+    words::Language,
+};
+
+pub const ALARMS: &str = "/api/v1/alarms";
+pub const ADD: &str = "/api/v1/alarms/add";
+pub const REMOVE: &str = "/api/v1/alarms/remove";
+pub const TEST: &str = "/api/v1/alarms/test";
+pub(super) const DELIVERIES: &str = "/api/v1/alarms/deliveries";
+const TEST_HERE: &str = "/api/v1/alarms/test-here";
+
+/// Shorter than the time that one node waits for another.
+const TEST_TIMEOUT: Duration = Duration::from_secs(12);
+const SHOWN_MAX: usize = 30;
+/// How long pages wait for the other nodes' deliveries, and how long they use them.
+const SHOWN_TIMEOUT: Duration = Duration::from_secs(1);
+const SHOWN_FRESH: Duration = Duration::from_secs(3);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AlarmsReply {
+    pub receivers: Vec<ShownReceiver>,
+    /// The last ones of the nodes that answer, newest first.
+    pub deliveries: Vec<AlarmDelivery>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ShownReceiver {
+    pub name: String,
+    pub language: Language,
+    /// Where messages go, without secrets.
+    pub target: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ReceiverName {
+    pub name: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AlarmTestResult {
+    pub(super) node: String,
+    /// Absent if the message was sent.
+    pub failure: Option<AlarmFailure>,
+}
+
+impl AlarmTestResult {
+    pub fn told(&self, l: Language) -> String {
+        match &self.failure {
+            None => words::test_sent(l, &self.node),
+            Some(failure) => words::test_failed(l, &self.node, failure.told(l)),
+        }
+    }
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let operation = ApiOperation::get(ALARMS, "The receivers of alarms, and the last deliveries.");
+    table.api(operation.open_to(Monitor).answers::<AlarmsReply>(), get(list));
+    let operation = ApiOperation::post(ADD, "Adds a receiver of alarms, for all nodes.");
+    table.api(operation.open_to(Admin).takes::<NewAlarmChannel>(), post(add));
+    let operation = ApiOperation::post(REMOVE, "Removes a receiver of alarms.");
+    table.api(operation.open_to(Admin).takes::<ReceiverName>(), post(remove));
+    let operation =
+        ApiOperation::post(TEST, "Sends a test from every node.").takes::<ReceiverName>();
+    table.api(operation.open_to(Control).answers::<Vec<AlarmTestResult>>(), post(test));
+    let operation = ApiOperation::post(TEST_HERE, "Sends a test from this node; answers why not.");
+    let operation = operation.takes::<NewAlarmChannel>().answers::<Option<AlarmFailure>>();
+    table.api(operation, post(test_here));
+    let operation = ApiOperation::get(DELIVERIES, "The alarms that this node sends or has sent.");
+    let own = async |State(console): ConsoleState| Json(console.state::<AlarmState>().deliveries());
+    table.api(operation.answers::<Vec<AlarmDelivery>>(), get(own));
+}
+
+async fn list(State(console): ConsoleState, l: Language) -> Json<AlarmsReply> {
+    Json(overview(&console, l).await)
+}
+
+pub(super) async fn overview(console: &Console, l: Language) -> AlarmsReply {
+    let mut shown = console.state::<AlarmState>().shown.lock().await;
+    if shown.as_ref().is_none_or(|(at, _)| at.elapsed() > SHOWN_FRESH) {
+        *shown = Some((Instant::now(), courier::of_other_nodes(console, SHOWN_TIMEOUT).await));
+    }
+    let mut deliveries = console.state::<AlarmState>().deliveries();
+    deliveries.extend(shown.iter().flat_map(|(_, theirs)| theirs.clone()));
+    deliveries.retain(|one| one.stage != DeliveryStage::Needless || one.failure.is_some());
+    deliveries.sort_by_key(|one| Reverse(one.raised_ms));
+    deliveries.truncate(SHOWN_MAX);
+    let receivers = channel::all(console).into_iter().map(|(name, channel)| {
+        let target = channel.shown(l).unwrap_or_else(|failure| failure.told(l));
+        ShownReceiver { name, language: channel.language, target }
+    });
+    AlarmsReply { receivers: receivers.collect(), deliveries }
+}
+
+async fn add(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Json(new): Json<NewAlarmChannel>,
+) -> Result<Json<()>, RefusedRequest> {
+    Ok(channel::add(&console, &caller, new).await.map(Json)?)
+}
+
+async fn remove(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Json(ReceiverName { name }): Json<ReceiverName>,
+) -> Result<Json<()>, RefusedRequest> {
+    Ok(channel::remove(&console, &caller, &name).await.map(Json)?)
+}
+
+async fn test(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Json(ReceiverName { name }): Json<ReceiverName>,
+) -> Result<Json<Vec<AlarmTestResult>>, RefusedRequest> {
+    let channel = channel::named(&console, &name)?;
+    Ok(Json(test_everywhere(&console, &caller, name, channel).await?))
+}
+
+/// The settings go along, so that they can be tried before they are saved.
+pub(super) async fn test_everywhere(
+    console: &Console,
+    caller: &Caller,
+    name: String,
+    channel: AlarmChannel,
+) -> Result<Vec<AlarmTestResult>, AlarmFailure> {
+    console.note(caller, &format!("alarm test ({})", channel.shown(Language::En)?), "accepted");
+    let tried = &NewAlarmChannel { name, replace: false, channel };
+    let results = join_all(console.nodes().iter().map(|node| async move {
+        let answer = console.client(node).post(TEST_HERE, tried).await;
+        let failure = answer
+            .unwrap_or_else(|error| Some(AlarmFailure::NotAsked(one_line(&error.to_string()))));
+        AlarmTestResult { node: node.clone(), failure }
+    }));
+    Ok(results.await)
+}
+
+async fn test_here(
+    State(console): ConsoleState,
+    Json(NewAlarmChannel { name, channel, .. }): Json<NewAlarmChannel>,
+) -> Json<Option<AlarmFailure>> {
+    let message = AlarmMessage::test(&console, channel.language);
+    let failure = channel.send(&console, &message, TEST_TIMEOUT).await.err();
+    if channel::named(&console, &name).is_ok() {
+        let stage = if failure.is_none() { DeliveryStage::Sent } else { DeliveryStage::GivenUp };
+        let new = AlarmDelivery::new(&name, &message, None);
+        let delivery = AlarmDelivery { stage, failure: failure.clone(), ..new };
+        console.state::<AlarmState>().outboxes().entry(name).or_default().add(delivery, message);
+    }
+    Json(failure)
+}

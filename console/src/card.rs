@@ -1,0 +1,207 @@
+//! The servers of one application side by side: who runs it, who could take over, how fresh the
+//! data are. SafeKit's words stand small beside ours.
+
+pub(crate) mod witness;
+pub(crate) mod words;
+
+use havre_core::{
+    status::{DrainState, FarmStatus, ModuleStatus, Phase, State},
+    verdict::{DataChoice, Protection, VerdictCause},
+};
+use maud::{Markup, html};
+
+use crate::{
+    cluster_status::{ClusterStatus, ModuleOverview, sentences},
+    page::parts::{Tone, fact},
+    words::Language,
+};
+
+/// Parts into which a farm divides its clients.
+const BUCKETS: u32 = 256;
+
+fn statuses<'a>(
+    cluster_status: &'a ClusterStatus,
+    module: &'a ModuleOverview,
+) -> impl Iterator<Item = &'a ModuleStatus> {
+    module.members.iter().filter_map(|node| cluster_status.status(node, &module.name))
+}
+
+/// The state of a node as it says, or else as its heartbeats do; `None` if it is silent.
+pub(crate) fn seen(
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+    node: &str,
+) -> Option<(State, Phase)> {
+    if matches!(&module.verdict.cause, VerdictCause::Overdue { node: late, .. } if late == node) {
+        return None;
+    }
+    let said = cluster_status.status(node, &module.name).map(|status| (status.state, status.phase));
+    let mut peers = statuses(cluster_status, module).flat_map(|status| &status.peers);
+    said.or_else(|| peers.find(|peer| peer.name == node && peer.alive)?.state)
+}
+
+pub(crate) fn is_stopped(
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+    node: &str,
+) -> bool {
+    matches!(seen(cluster_status, module, node), Some((State::Stop, _)))
+}
+
+pub(crate) fn is_mirror(cluster_status: &ClusterStatus, module: &ModuleOverview) -> bool {
+    statuses(cluster_status, module).any(|status| status.farm.is_none() && status.peers.len() == 1)
+}
+
+pub(crate) fn addresses(l: Language, module: &ModuleOverview) -> Markup {
+    let all: Vec<String> = module.addresses().iter().map(ToString::to_string).collect();
+    html! { @if !all.is_empty() { span.help { (words::users_use(l, all.join(", "))) } } }
+}
+
+pub(crate) fn servers(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
+    let server = |node: &String| server(l, cluster_status, module, node);
+    html! {
+        @match &module.members[..] {
+            [left, right] if is_mirror(cluster_status, module) => div.pair {
+                (server(left)) (wire(l, cluster_status, module)) (server(right))
+            },
+            all => div.columns { @for node in all { (server(node)) } },
+        }
+        (progress(l, cluster_status, module))
+        @for advice in &module.verdict.advice { (fact(Tone::Warn, sentences::advice(l, advice))) }
+    }
+}
+
+fn server(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+    node: &String,
+) -> Markup {
+    let (seen, said) =
+        (seen(cluster_status, module, node), cluster_status.status(node, &module.name));
+    let status = seen.and(said);
+    let serves = module.verdict.serving.contains(node);
+    let answers =
+        said.is_none() && cluster_status.node(node).is_some_and(|node| node.current().is_some());
+    let role = match seen {
+        None if answers => words::not_configured(l),
+        None => words::silent(l),
+        Some((State::Stop, _)) => words::stopped(l),
+        Some((State::Second, _)) if module.verdict.protection == Protection::Protected => {
+            words::ready(l)
+        }
+        Some((State::Second, Phase::Ready)) => words::follows(l),
+        Some((State::Second, _)) => words::not_ready(l),
+        Some((_, Phase::Transient)) => words::changes(l),
+        Some((State::Wait, _)) => words::waits(l),
+        Some(_) if serves => words::runs(l),
+        Some(_) => words::should_run(l),
+    };
+    html! {
+        div.srv.run[serves] {
+            h3 { (node) }
+            div.role { (role) @if let Some((state, _)) = seen { " " span.tag { (state) } } }
+            @match (status, seen) {
+                (Some(status), _) => (facts(l, cluster_status, module, node, status)),
+                (None, Some(_)) => (fact(Tone::Off, words::only_heard(l))),
+                (None, None) if answers => {}
+                (None, None) => (fact(Tone::Off, words::power_or_network(l))),
+            }
+        }
+    }
+}
+
+fn has_data(status: &ModuleStatus) -> bool {
+    let replicated = status.safeguards.as_ref().map(|known| known.replicated);
+    replicated.unwrap_or(status.lineage.current.is_some())
+}
+
+fn facts(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+    node: &str,
+    status: &ModuleStatus,
+) -> Markup {
+    // After a split brain, each node takes its own copy for the newest.
+    let has_parted = module.verdict.choice == Some(DataChoice::Diverged);
+    // A node that hears nobody cannot know whether the other went on without it.
+    let is_sure = status.application || status.peers.iter().all(|peer| peer.alive);
+    html! {
+        @if let Some(farm) = status.farm.as_ref().filter(|_| status.state == State::Up) {
+            (share(l, farm))
+        }
+        @match (has_data(status), status.up_to_date, is_sure) {
+            (false, ..) => {}
+            _ if has_parted => (fact(Tone::Warn, words::parted(l))),
+            (_, true, true) => (fact(Tone::Ok, words::up_to_date(l))),
+            (_, true, false) => (fact(Tone::Off, words::may_be_old(l))),
+            (_, false, _) => (fact(Tone::Warn, words::not_up_to_date(l))),
+        }
+        @if let Some(reason) = &status.wait {
+            (fact(Tone::Warn, sentences::wait(l, cluster_status, node, reason).0))
+        }
+        @if let Some(problem) = &status.problem {
+            (fact(Tone::Bad, html! { span lang="en" { (problem) } }))
+        }
+    }
+}
+
+fn share(l: Language, farm: &FarmStatus) -> Markup {
+    html! {
+        @for group in &farm.groups {
+            label.small {
+                (words::share(l, (u32::from(group.share) * 100 + BUCKETS / 2) / BUCKETS))
+                @if farm.groups.len() > 1 { " (" (group.name) ")" }
+                progress value=(group.share) max=(BUCKETS) {}
+            }
+        }
+        @if farm.drain != DrainState::No { (fact(Tone::Warn, words::drained(l, farm.connections))) }
+    }
+}
+
+/// What passes between the two servers of a mirror.
+fn wire(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+    const CUT: &str = "M4 15h46m40 0h46M60 4l20 22m0-22L60 26";
+    const IDLE: &str = "M4 15h132";
+    let any = |test: fn(&ModuleStatus) -> bool| statuses(cluster_status, module).any(test);
+    let arrow = match module.verdict.serving.first() == module.members.first() {
+        true => "M4 15h124m-14-11 14 11-14 11",
+        false => "M136 15H12m14-11L12 15l14 11",
+    };
+    let is_overdue = matches!(module.verdict.cause, VerdictCause::Overdue { .. });
+    let (shape, text) = if is_overdue || any(|status| status.peers.iter().any(|peer| !peer.alive)) {
+        (CUT, words::no_contact(l))
+    } else if any(|status| status.resync.is_some()) {
+        (arrow, words::catches_up(l))
+    } else if any(has_data)
+        && any(|s| matches!((s.state, s.phase), (State::Prim, _) | (State::Second, Phase::Ready)))
+    {
+        (arrow, words::copied_at_once(l))
+    } else {
+        (IDLE, words::hear_each_other(l))
+    };
+    html! { div.wire { svg viewBox="0 0 140 30" aria-hidden="true" { path d=(shape) {} } (text) } }
+}
+
+/// Only the primary knows how far a copy is.
+fn progress(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+    let known = statuses(cluster_status, module).filter_map(|status| status.resync);
+    let known = known.max_by_key(|copy| copy.bytes_total).filter(|copy| copy.bytes_total > 0);
+    let Some(copy) = known else { return Markup::default() };
+    // The total counts comparing and copying: as bytes it would exceed the size of the data.
+    let percent = (copy.bytes_done.saturating_mul(100) / copy.bytes_total).min(100);
+    html! {
+        label.help {
+            progress value=(copy.bytes_done) max=(copy.bytes_total) {}
+            (words::compared(l, percent, l.bytes(copy.bytes_copied)))
+            @if let Some(speed) = copy.bytes_copied.checked_div(copy.elapsed.as_secs()) {
+                " · " (l.bytes(speed)) "/s"
+            }
+        }
+    }
+}

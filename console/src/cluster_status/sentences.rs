@@ -1,0 +1,272 @@
+//! Verdicts in words for a technician. Pages, mail and terminal show the same ones, so they are
+//! plain text, and name no button.
+
+mod cause_words;
+mod impediment_words;
+mod wait_words;
+mod words;
+
+use std::time::Duration;
+
+use havre_core::{
+    status::WaitReason,
+    verdict::{DataChoice, Protection, Verdict, VerdictAdvice, VerdictCause},
+};
+pub(crate) use havre_runtime::api::VerdictSentences;
+
+use super::{ClusterStatus, ModuleOverview};
+use crate::words::Language;
+
+pub(crate) fn of(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> VerdictSentences {
+    let verdict = &module.verdict;
+    let (mut cause, mut remedy) = finding(l, cluster_status, verdict);
+    if let (Protection::Unprotected, [only]) = (verdict.protection, &verdict.serving[..])
+        && lacks_reserve(&verdict.cause)
+    {
+        cause = format!("{cause} {}", words::if_it_fails(l, only));
+    }
+    // After the last resort, copying the settings to the other node would make it permanent.
+    if let VerdictCause::Waits { reason: WaitReason::ConfigurationDiffers { .. }, .. } =
+        verdict.cause
+        && verdict.advice.contains(&VerdictAdvice::WitnessSwitchedOff)
+    {
+        remedy = words::use_witness_again(l);
+    }
+    // What may cost data comes second.
+    if let Some(DataChoice::InconsistentCopy | DataChoice::LostServer | DataChoice::NoQuorum) =
+        verdict.choice
+    {
+        remedy = format!("{remedy} {}", words::last_resort(l));
+    }
+    let is_about_data_path = matches!(
+        verdict.cause,
+        VerdictCause::Trouble { .. } | VerdictCause::Waits { reason: WaitReason::Volume(_), .. }
+    );
+    if is_about_data_path && cluster_status.is_resync_paused(module) {
+        remedy = words::decide_resync(l);
+    }
+    let mut headline = headline(l, verdict);
+    if let files @ 1.. = module.quarantined_files() {
+        let mut nodes: Vec<_> = module.quarantines().map(|(node, _)| node).collect();
+        nodes.dedup();
+        cause = format!("{cause} {}", words::quarantined(l, files, nodes.join(", ")));
+        if verdict.protection == Protection::Protected {
+            headline = words::needs_review(l);
+            remedy =
+                words::review(l, format!("havre -H {} quarantine", nodes.join(",")), &module.name);
+        }
+    }
+    VerdictSentences { headline, cause, remedy }
+}
+
+/// Two or three words.
+pub(crate) fn protection(l: Language, protection: Protection) -> String {
+    match protection {
+        Protection::Protected => words::protected(l),
+        Protection::Unprotected => words::unprotected(l),
+        Protection::NotRunning => words::not_running(l),
+        Protection::Unknown => words::unknown(l),
+        Protection::RunsTwice => words::runs_twice(l),
+    }
+}
+
+/// Why `node` waits, and what to do.
+pub(crate) fn wait(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    node: &str,
+    reason: &WaitReason,
+) -> (String, String) {
+    use wait_words as w;
+    match reason {
+        WaitReason::Transition => (w::transition(l, node), w::be_patient(l)),
+        WaitReason::NotUpToDate => (w::not_up_to_date(l, node), w::start_other(l)),
+        WaitReason::NeverStarted => (w::never_started(l, node), w::start_or_choose(l)),
+        WaitReason::PeerNotReady => (w::peer_not_ready(l, node), w::look_at_other(l)),
+        WaitReason::InconsistentCopy => (w::half_copied(l, node), w::start_other(l)),
+        WaitReason::FailoverOff => (w::failover_off(l, node), w::start_or_allow(l, node)),
+        WaitReason::NoQuorum => (w::no_quorum(l, node), w::repair_network(l, node)),
+        WaitReason::LeaseHeld(id) => {
+            let holder = cluster_status.nodes.get(usize::from(id.0));
+            let holder = holder.map_or_else(|| id.to_string(), |holder| holder.name.clone());
+            (w::lease_held(l, node, &holder), w::look_at_holder(l, &holder))
+        }
+        WaitReason::NotInSync => (w::not_in_sync(l, node), w::start_other(l)),
+        WaitReason::Diverged => (w::diverged(l, node), cause_words::choose(l)),
+        WaitReason::ConfigurationDiffers { .. } => (w::differs(l, node), w::apply_settings(l)),
+        WaitReason::OtherKey { name } => (w::other_key(l, node, name), w::join_again(l)),
+        WaitReason::Fenced => (w::fenced(l, node), w::repair_network(l, node)),
+        WaitReason::Volume(error) => (w::volume(l, node, error), w::repair_volume(l, node)),
+        WaitReason::Address(error) => (w::address(l, node, error), w::repair_address(l, node)),
+        WaitReason::BootHold => (w::boot_hold(l, node), w::be_patient(l)),
+        WaitReason::Rule { rule, resources } => {
+            let found = match &resources[..] {
+                [] => rule.clone(),
+                resources => format!("{rule} ({})", resources.join(", ")),
+            };
+            (w::rule(l, node, found), w::repair_checked(l))
+        }
+    }
+}
+
+pub(crate) fn advice(l: Language, advice: &VerdictAdvice) -> String {
+    match advice {
+        VerdictAdvice::MemberMissing { node } => words::member_missing(l, node),
+        VerdictAdvice::Unasked { node } => words::unasked(l, node),
+        VerdictAdvice::ResourceDown { node, resource } => words::resource_down(l, resource, node),
+        VerdictAdvice::NetworkDown { network } => words::network_down(l, network),
+        VerdictAdvice::ChecksOff { node } => words::checks_off(l, node),
+        VerdictAdvice::QuarantinedFiles { node, place, files } => {
+            words::quarantined_folders(l, files, node, place)
+        }
+        VerdictAdvice::Unwatched => words::unwatched(l),
+        VerdictAdvice::NeverEnabled { resource, class } => words::never_enabled(l, resource, class),
+        VerdictAdvice::WitnessSwitchedOff => words::witness_switched_off(l),
+        VerdictAdvice::NoWitness => words::no_witness(l),
+    }
+}
+
+fn headline(l: Language, verdict: &Verdict) -> String {
+    match (verdict.protection, &verdict.cause) {
+        (Protection::Protected, _) => words::is_protected(l),
+        (Protection::RunsTwice, _) => words::act_now(l),
+        (_, VerdictCause::Diverged) => words::must_choose(l),
+        (_, VerdictCause::Contradiction { .. }) => words::disagree(l),
+        (Protection::Unknown, _) => words::is_unknown(l),
+        (_, VerdictCause::FirstStart) => words::not_started_yet(l),
+        (_, VerdictCause::AllStopped) => words::is_stopped(l),
+        (Protection::NotRunning, _) => words::is_not_running(l),
+        (_, VerdictCause::Resynchronising { time_left: Some(left), .. }) => {
+            words::unprotected_for(l, roughly(l, *left))
+        }
+        (_, VerdictCause::Silent { .. } | VerdictCause::SingleServer) => words::one_server(l),
+        (Protection::Unprotected, _) => words::is_unprotected(l),
+    }
+}
+
+/// An estimate is not good to the second.
+fn roughly(l: Language, left: Duration) -> String {
+    match left.as_secs().div_ceil(60).max(1) {
+        minutes @ ..=120 => format!("{minutes} min"),
+        _ => l.span(left),
+    }
+}
+
+/// Whether the risk is that nobody would take over; the other causes name their own risk.
+fn lacks_reserve(cause: &VerdictCause) -> bool {
+    !matches!(
+        cause,
+        VerdictCause::WitnessSilent { .. }
+            | VerdictCause::CheckFails { .. }
+            | VerdictCause::Impeded { .. }
+    )
+}
+
+/// Cause and remedy.
+fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (String, String) {
+    use VerdictCause as Cause;
+    use cause_words as w;
+    match &verdict.cause {
+        Cause::PairReady { primary, secondary } => (w::pair(l, primary, secondary), String::new()),
+        Cause::FarmShares { nodes } => (w::farm(l, nodes.len()), String::new()),
+        Cause::TwoPrimaries => (w::two_primaries(l), w::stop_one(l)),
+        Cause::NobodyAnswers => (w::nobody_answers(l), w::look_at_servers(l)),
+        Cause::Contradiction { states } => {
+            let [one, other] = states.each_ref().map(|(node, state, _)| w::says(l, node, state));
+            (format!("{one} {other} {}", w::contradiction(l)), w::repair_heartbeats(l))
+        }
+        Cause::FirstStart => (w::first_start(l), w::choose_first(l)),
+        Cause::Diverged => (w::diverged(l), w::choose(l)),
+        Cause::AllStopped => (w::all_stopped(l), w::start_all(l)),
+        Cause::Stopped { node } => (w::stopped(l, node), w::start_on(l, node)),
+        Cause::GaveUp { node, reason } => (w::gave_up(l, node, reason), w::read_log(l, node)),
+        // The other node runs already: starting it is no remedy.
+        Cause::Waits { node, reason: WaitReason::PeerNotReady } if !verdict.serving.is_empty() => {
+            wait(l, cluster_status, node, &WaitReason::Transition)
+        }
+        Cause::Waits { node, reason } => wait(l, cluster_status, node, reason),
+        Cause::Changing { node } => wait(l, cluster_status, node, &WaitReason::Transition),
+        Cause::StartFailed { node, script } => {
+            (w::start_failed(l, script, node), w::read_log(l, node))
+        }
+        Cause::CheckFails { node, resources } => {
+            (w::check_fails(l, node, resources.join(", ")), w::havre_repairs(l))
+        }
+        Cause::Silent { node } => (w::silent(l, node), w::get_back(l, node)),
+        Cause::Overdue { node, timeout } => {
+            (w::overdue(l, node), w::await_timeout(l, l.span(*timeout)))
+        }
+        Cause::NotHeard { node } => (w::not_heard(l, node), w::repair_heartbeats(l)),
+        Cause::WaitsUnasked { node } => (w::waits_unasked(l, node), w::ask_there(l, node)),
+        Cause::NotConfigured { node } => {
+            (w::not_configured(l, node), wait_words::apply_settings(l))
+        }
+        Cause::Resynchronising { node, .. } => {
+            (w::resynchronising(l, node), w::leave_on(l, verdict.serving.join(", ")))
+        }
+        Cause::Trouble { node, problem } => (w::trouble(l, node, problem), w::repair(l, node)),
+        Cause::Impeded { node, impediment } => impediment_words::of(l, node, impediment),
+        Cause::FailoverOff { node } => (w::failover_off(l, node), w::switch_failover_on(l, node)),
+        Cause::WitnessSilent { nodes } => {
+            (w::witness_silent(l, nodes.join(", ")), w::repair_witness(l))
+        }
+        Cause::WitnessBehind { node } => (w::witness_behind(l, node), w::await_witness(l)),
+        Cause::Drained { node } => (w::drained(l, node), w::undrain(l, node)),
+        Cause::SingleServer => (w::single_server(l), String::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use havre_core::ids::NodeId;
+
+    use super::*;
+
+    /// Promise 11.
+    #[test]
+    fn each_reason_to_wait_has_its_own_cause_and_a_remedy_in_four_languages() {
+        let reasons = [
+            WaitReason::Transition,
+            WaitReason::NotUpToDate,
+            WaitReason::NeverStarted,
+            WaitReason::PeerNotReady,
+            WaitReason::InconsistentCopy,
+            WaitReason::FailoverOff,
+            WaitReason::NoQuorum,
+            WaitReason::LeaseHeld(NodeId(0)),
+            WaitReason::NotInSync,
+            WaitReason::Diverged,
+            WaitReason::ConfigurationDiffers { local: 1, remote: 2 },
+            WaitReason::OtherKey { name: "srv-a".into() },
+            WaitReason::Fenced,
+            WaitReason::Volume("no space left".into()),
+            WaitReason::Address("in use".into()),
+            WaitReason::BootHold,
+            WaitReason::Rule { rule: "gateway".into(), resources: vec!["ping.gw is down".into()] },
+        ];
+        let schema = schemars::schema_for!(WaitReason).to_value();
+        assert_eq!(schema["oneOf"].as_array().map(Vec::len), Some(reasons.len()), "one is missing");
+        let mut causes = BTreeSet::new();
+        for reason in &reasons {
+            let mut remedies = BTreeSet::new();
+            for language in Language::ALL {
+                let (cause, remedy) = wait(language, &ClusterStatus::default(), "srv-b", reason);
+                assert!(cause.contains("srv-b") && cause.ends_with('.'), "{cause}");
+                assert!(remedy.ends_with('.'), "{reason:?}: {remedy}");
+                assert!(causes.insert(cause) && remedies.insert(remedy), "{reason:?} {language:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn time_left_is_never_told_in_seconds() {
+        let told = [0, 61, 11_000].map(|s| roughly(Language::En, Duration::from_secs(s)));
+        assert_eq!(told, ["1 min", "2 min", "3 h"]);
+    }
+}

@@ -1,0 +1,123 @@
+//! One order for several nodes, in the safe [`sequence`], with one result for each.
+
+use axum::{
+    Extension, Json,
+    extract::{Path, Query, State},
+    http::StatusCode,
+    routing::post,
+};
+use futures_util::future::join_all;
+use havre_core::effect::ModuleCommand;
+use havre_runtime::api::{
+    command::command_named,
+    routes::{Caller, RefusedRequest},
+    sequence,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    context::{Console, ConsoleState},
+    routes::{ApiOperation, RouteTable},
+    visit::AccountRole,
+};
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct NodeCommandOutcome {
+    pub(crate) node: String,
+    /// Why the node does not carry the order out; absent if it has accepted it.
+    pub(crate) error: Option<String>,
+}
+
+/// Returns when every node has accepted or refused; what the order begins may take longer.
+pub(crate) async fn give(
+    console: &Console,
+    caller: &Caller,
+    module: &str,
+    command: ModuleCommand,
+    nodes: &[String],
+) -> Vec<NodeCommandOutcome> {
+    let (mut outcomes, mut places) = (Vec::new(), Vec::new());
+    let statuses =
+        join_all(nodes.iter().map(async |node| console.client(node).module_status(module).await))
+            .await;
+    for (node, status) in nodes.iter().cloned().zip(statuses) {
+        match status {
+            Ok(status) => places.push((node, status)),
+            Err(error) => {
+                outcomes.push(NodeCommandOutcome { node, error: Some(error.to_string()) })
+            }
+        }
+    }
+    let places = sequence::sorted(command, places, |(_, status)| status);
+    let (count, mut halt) = (places.len(), None);
+    for (at, (node, status)) in places.into_iter().enumerate() {
+        let client = console.client(&node).on_behalf(&caller.0);
+        let error = match &halt {
+            Some(why) => Some(format!("left as it is: {why}")),
+            None => client.give(module, command, None).await.err().map(|error| error.to_string()),
+        };
+        if error.is_none() && at + 1 < count && sequence::one_by_one(command, &status) {
+            halt = sequence::back(&client, &status).await.err().map(|why| format!("{node}: {why}"));
+        }
+        outcomes.push(NodeCommandOutcome { node, error });
+    }
+    outcomes
+}
+
+/// Asked anew: the sequence depends on who is primary at this moment.
+#[derive(Deserialize, JsonSchema)]
+struct ClusterCommandQuery {
+    /// This node only; `prim`, `second` and `drain` need it.
+    node: Option<String>,
+    /// `prim`, `second`: copy everything.
+    #[serde(default)]
+    full: bool,
+    /// `prim`: accept a half copy.
+    #[serde(default)]
+    force: bool,
+}
+
+pub(crate) fn routes(table: &mut RouteTable) {
+    let operation = ApiOperation::post(
+        "/api/v1/cluster/modules/{name}/orders/{order}",
+        "Gives an order (start, stop, swap, restart ...) to the module's nodes in a safe sequence.",
+    );
+    let operation = operation.query::<ClusterCommandQuery>().answers::<Vec<NodeCommandOutcome>>();
+    table.api(operation.open_to(AccountRole::Control), post(commanded));
+}
+
+async fn commanded(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Path((name, word)): Path<(String, String)>,
+    Query(query): Query<ClusterCommandQuery>,
+) -> Result<Json<Vec<NodeCommandOutcome>>, RefusedRequest> {
+    let unknown = |name: &str, what: &str| {
+        RefusedRequest::new(StatusCode::NOT_FOUND, format!("\"{name}\" is not {what}"))
+    };
+    let command = command_named(&word, query.full, query.force);
+    let command = command.ok_or_else(|| unknown(&word, "an order"))?;
+    let cluster_status = console.cluster_status();
+    let module = cluster_status.module(&name).ok_or_else(|| unknown(&name, "a module"))?;
+    let nodes = match (query.node, command) {
+        (Some(node), _) if module.members.contains(&node) => vec![node],
+        (Some(node), _) => return Err(unknown(&node, "a node of this module")),
+        (
+            None,
+            ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } | ModuleCommand::Drain { .. },
+        ) => {
+            let text = format!("{word} is for one node: name it with ?node=");
+            return Err(RefusedRequest::new(StatusCode::BAD_REQUEST, text));
+        }
+        (None, _) => module.members.clone(),
+    };
+    // A task of its own: a caller that goes away must not leave half of the nodes stopped.
+    let given = tokio::spawn(async move { give(&console, &caller, &name, command, &nodes).await });
+    let outcomes = given.await.expect("it is never aborted");
+    let refusal = |one: &NodeCommandOutcome| Some(format!("{}: {}", one.node, one.error.as_ref()?));
+    match outcomes.iter().map(refusal).collect::<Option<Vec<_>>>() {
+        Some(of_all) => Err(RefusedRequest::new(StatusCode::CONFLICT, of_all.join("; "))),
+        None => Ok(Json(outcomes)),
+    }
+}

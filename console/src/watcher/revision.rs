@@ -1,0 +1,150 @@
+//! Draws the picture from news, and decides whether it is a new revision. No I/O, no clock.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use havre_core::{
+    status::NodeStatus,
+    verdict::{NodeStatement, Verdict},
+};
+use havre_runtime::packages::InstalledModule;
+
+use crate::cluster_status::{ClusterStatus, ModuleOverview, NodeAnswer, NodeOverview};
+
+/// The connections of a busy farm change all the time: pages follow them this often.
+const COUNT_PERIOD: Duration = Duration::from_secs(2);
+
+pub(super) enum ClusterStatusEvent {
+    /// What the node of this name says, or why it is silent.
+    Node(String, Result<NodeAnswer, String>),
+    /// The active configurations of this node.
+    Installed(Vec<Arc<InstalledModule>>),
+}
+
+pub(super) struct ClusterStatusDraft {
+    cluster_status: ClusterStatus,
+    installed: Vec<Arc<InstalledModule>>,
+    /// When the revision last grew, and the counts of connections at that time.
+    counted: Option<(Instant, Vec<u32>)>,
+}
+
+impl ClusterStatusDraft {
+    /// Numbers begin at the wall clock, so that none of an earlier run of the daemon is repeated.
+    pub(super) fn new(names: &[String], now_ms: u64) -> Self {
+        let silence = Some("it has not answered yet".to_owned());
+        let node = |name: &String| NodeOverview {
+            name: name.clone(),
+            answer: None,
+            silence: silence.clone(),
+            edition: now_ms,
+        };
+        let nodes = names.iter().map(node).collect();
+        let cluster_status = ClusterStatus { revision: now_ms, nodes, modules: Vec::new() };
+        Self { cluster_status, installed: Vec::new(), counted: None }
+    }
+
+    pub(super) fn draw(
+        &mut self,
+        event: impl Iterator<Item = ClusterStatusEvent>,
+        now: Instant,
+        now_ms: u64,
+    ) -> ClusterStatus {
+        let mut changed = false;
+        for one in event {
+            changed |= self.take(one);
+        }
+        let modules = self.judge(now, now_ms);
+        let before = self.cluster_status.modules.iter().map(|module| &module.verdict);
+        changed |= !before.eq(modules.iter().map(|module| &module.verdict));
+        self.cluster_status.modules = modules;
+        let counts = self.connections();
+        let due = |(at, old): &(Instant, Vec<u32>)| *old != counts && now >= *at + COUNT_PERIOD;
+        if changed || self.counted.as_ref().is_none_or(due) {
+            self.cluster_status.revision += 1;
+            self.counted = Some((now, counts));
+        }
+        self.cluster_status.clone()
+    }
+
+    /// Returns whether anything differs.
+    fn take(&mut self, event: ClusterStatusEvent) -> bool {
+        match event {
+            ClusterStatusEvent::Installed(modules) => {
+                let key = |module: &Arc<InstalledModule>| (module.id, module.revision);
+                let before = std::mem::replace(&mut self.installed, modules);
+                !before.iter().map(key).eq(self.installed.iter().map(key))
+            }
+            ClusterStatusEvent::Node(name, heard) => {
+                let node = self.cluster_status.nodes.iter_mut().find(|node| node.name == name);
+                let node = node.expect("only nodes of the cluster are followed");
+                let essence = |of: &NodeAnswer| (lasting(&of.snapshot.node), of.about.clone());
+                let changed = node.current().map(essence) != heard.as_ref().ok().map(essence);
+                match heard {
+                    Ok(answer) => (node.answer, node.silence) = (Some(answer), None),
+                    Err(why) => node.silence = Some(why),
+                }
+                node.edition += u64::from(changed);
+                changed
+            }
+        }
+    }
+
+    fn judge(&self, now: Instant, now_ms: u64) -> Vec<ModuleOverview> {
+        let nodes = &self.cluster_status.nodes;
+        let statements =
+            nodes.iter().filter_map(NodeOverview::current).map(|answer| NodeStatement {
+                status: &answer.snapshot.node,
+                at: answer.snapshot.now,
+                age: now.saturating_duration_since(answer.confirmed),
+            });
+        let statements: Vec<_> = statements.collect();
+        // Also by the last word of silent nodes: a module must not vanish because they are gone.
+        let mut members: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for node in nodes {
+            for module in node.answer.iter().flat_map(|answer| &answer.snapshot.node.modules) {
+                let peers = module.peers.iter().map(|peer| peer.name.as_str());
+                members.entry(&module.name).or_default().extend(peers.chain([node.name.as_str()]));
+            }
+        }
+        let module = |(name, members): (&str, BTreeSet<&str>)| {
+            let verdict = Verdict::of(name, &statements);
+            let before = self.cluster_status.module(name);
+            let same = before.filter(|before| before.verdict.protection == verdict.protection);
+            let members = nodes.iter().filter(|node| members.contains(node.name.as_str()));
+            ModuleOverview {
+                name: name.to_owned(),
+                members: members.map(|node| node.name.clone()).collect(),
+                since_ms: same.map_or(now_ms, |same| same.since_ms),
+                installed: self.installed.iter().find(|module| module.name == name).cloned(),
+                verdict,
+            }
+        };
+        let mut modules: Vec<_> = members.into_iter().map(module).collect();
+        modules.sort_by_key(|module| {
+            Reverse((module.verdict.protection, module.quarantined_files() > 0))
+        });
+        modules
+    }
+
+    fn connections(&self) -> Vec<u32> {
+        let answers = self.cluster_status.nodes.iter().filter_map(NodeOverview::current);
+        let modules = answers.flat_map(|answer| &answer.snapshot.node.modules);
+        modules.filter_map(|module| Some(module.farm.as_ref()?.connections)).collect()
+    }
+}
+
+/// A status without what changes while nothing happens.
+fn lasting(status: &NodeStatus) -> NodeStatus {
+    let mut status = status.clone();
+    for module in &mut status.modules {
+        module.lease_until = None;
+        if let Some(farm) = &mut module.farm {
+            farm.connections = 0;
+        }
+    }
+    status
+}

@@ -1,0 +1,310 @@
+//! What the checks do with news of the module and its peer, and with orders of administrators and
+//! scripts.
+
+use super::{Checks, ChecksOutput, repair::Detection};
+use crate::{
+    checks::{ResourceCause, checker::RunningClasses, failover::ModuleActivity},
+    checks_record::{IdleChecker, MaintenanceSwitch},
+    config::module::{CheckerClass, StartFailure},
+    effect::{Answer, Effect, RestartLimitCommand},
+    event::EventKind,
+    ids::RequestId,
+    machine::Out,
+    probe::{Finding, Probe},
+    resource::{ResourceName, ResourceState},
+    rules::RuleAction,
+    status::RefusalCode,
+    time::Instant,
+};
+
+/// An order of an administrator or a script that concerns the checks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChecksCommand {
+    Set {
+        resource: ResourceName,
+        state: ResourceState,
+        /// Who sets it, for the history.
+        by: String,
+        /// Whether the change is kept in the history.
+        history: bool,
+    },
+    Switch(MaintenanceSwitch, bool),
+    /// Switch a class of checkers on or off until the module stops.
+    Class(String, bool),
+    Loop(RestartLimitCommand),
+}
+
+/// The state that `havre set` gives a resource, who sets it, and whether the history records it.
+struct ResourceUpdate<'a> {
+    state: ResourceState,
+    by: &'a str,
+    history: bool,
+}
+
+impl Checks {
+    pub(super) fn posture_changed(
+        &mut self,
+        now: Instant,
+        classes: RunningClasses,
+        running: bool,
+        out: &mut Out<ChecksOutput>,
+    ) {
+        if self.posture == ModuleActivity::Off && classes.pre && self.restart_limit.started() {
+            self.persist(now, None, out);
+        }
+        self.posture = match (classes.pre, running) {
+            (false, _) => ModuleActivity::Off,
+            (true, false) => ModuleActivity::Waiting,
+            (true, true) => ModuleActivity::Running,
+        };
+        // Classes switched by hand stay so until the module stops, also if it stops with the whole
+        // machine. A new daemon that finds the application running keeps them.
+        let begins = self.posture == ModuleActivity::Waiting && self.inherited;
+        self.inherited &= !classes.pre;
+        if (!classes.pre || begins) && !self.record.classes.is_empty() {
+            self.record.classes.clear();
+            self.persist(now, None, out);
+        }
+        self.classes = classes;
+        self.switch_checkers(now, out);
+    }
+
+    /// Starts and stops checkers as classes and switches require.
+    pub(super) fn switch_checkers(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
+        for index in 0..self.checkers.len() {
+            let settings = self.checkers[index].settings();
+            let by_hand = match &settings.class {
+                CheckerClass::User(name) => {
+                    self.classes.pre && self.record.classes.get(name) == Some(&true)
+                }
+                class => {
+                    self.classes.run(class) && self.record.classes.get(class.word()) != Some(&false)
+                }
+            };
+            let switched = match settings.by {
+                "errd" => self.record.switches.errd,
+                _ => self.record.switches.checker,
+            };
+            let paused = self.disk_stalls && settings.class == CheckerClass::Prim;
+            let (on, by) = (by_hand && switched && !paused, settings.by);
+            if on == self.checkers[index].runs() {
+                continue;
+            }
+            let place = self.places[index];
+            self.resources.set_active(now, place, on, by);
+            self.handlers.retain(|_, handled| on || *handled != index);
+            self.tries.remove(&index);
+            let mut said = Out::new();
+            self.checkers[index].switch(now, on, &mut said);
+            self.said(now, index, said, out);
+        }
+        self.ask(now, out);
+    }
+
+    pub(super) fn never_enabled(&self) -> Vec<IdleChecker> {
+        let idle = |checker: &super::Checker| match &checker.settings().class {
+            CheckerClass::User(class) if !self.record.classes.contains_key(class) => {
+                let resource = checker.settings().resource.to_string();
+                Some(IdleChecker { resource, class: class.clone() })
+            }
+            _ => None,
+        };
+        self.checkers.iter().filter_map(idle).collect()
+    }
+
+    pub(super) fn peer_resources(&mut self, now: Instant, states: &[ResourceState]) {
+        // A peer with another configuration exports other resources: ignore its states.
+        if states.len() != self.exported.len() {
+            return;
+        }
+        for (place, state) in self.exported.clone().into_iter().zip(states) {
+            let changed = self.resources.set_remote(place, *state);
+            if !changed || *state != ResourceState::Down {
+                continue;
+            }
+            // The other node lost a shared target: find out at once whether this node reaches it.
+            for (checker, own) in self.checkers.iter_mut().zip(&self.places) {
+                if *own == place && checker.settings().shared {
+                    checker.hurry(now);
+                }
+            }
+        }
+    }
+
+    pub(super) fn neighbour(
+        &mut self,
+        now: Instant,
+        module: &str,
+        ready: bool,
+        starts: u64,
+        out: &mut Out<ChecksOutput>,
+    ) {
+        for index in 0..self.checkers.len() {
+            let Probe::Module { name, addr, .. } = &self.checkers[index].settings().probe else {
+                continue;
+            };
+            if name == module && addr.is_empty() {
+                let mut said = Out::new();
+                self.checkers[index].found(now, &Finding::Module { ready, starts }, &mut said);
+                self.said(now, index, said, out);
+            }
+        }
+    }
+
+    /// Names of the modules on this node that a checker looks at.
+    pub fn neighbours(&self) -> impl Iterator<Item = &str> {
+        self.checkers.iter().filter_map(|checker| match &checker.settings().probe {
+            Probe::Module { name, addr, .. } if addr.is_empty() => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    pub(super) fn start_failed(&mut self, now: Instant, script: &str, out: &mut Out<ChecksOutput>) {
+        let action = match self.settings.on_start_failure {
+            StartFailure::Stop => RuleAction::Stop,
+            StartFailure::Failover => RuleAction::StopStart,
+            StartFailure::Ignore => return,
+        };
+        let found = Detection {
+            action,
+            detector: script.to_owned(),
+            rule: None,
+            resources: vec![format!("{script} failed")],
+            services: None,
+        };
+        self.detected(now, found, out);
+    }
+
+    pub(super) fn asked(
+        &mut self,
+        now: Instant,
+        request: RequestId,
+        command: ChecksCommand,
+        out: &mut Out<ChecksOutput>,
+    ) {
+        let answer = match command {
+            ChecksCommand::Set { resource, state, by, history } => self.set_from_outside(
+                now,
+                &resource,
+                ResourceUpdate { state, by: &by, history },
+                out,
+            ),
+            ChecksCommand::Switch(switch, on) => self.switch(now, switch, on, out),
+            ChecksCommand::Class(class, on) => self.enable(now, class, on, out),
+            ChecksCommand::Loop(verb) => {
+                match verb {
+                    RestartLimitCommand::Increment { by } => {
+                        self.restart_limit.increment(now);
+                        let text = format!("incloop called by {by}");
+                        self.notify(EventKind::Detected(text), out);
+                        self.persist(now, None, out);
+                    }
+                    RestartLimitCommand::Reset if self.restart_limit.reset() => {
+                        self.persist(now, None, out)
+                    }
+                    RestartLimitCommand::Reset | RestartLimitCommand::Check => {}
+                }
+                Answer::Loop(self.restart_limit.status(now))
+            }
+        };
+        out.push(ChecksOutput::Effect(Effect::Answer { request, answer }));
+    }
+
+    fn set_from_outside(
+        &mut self,
+        now: Instant,
+        resource: &ResourceName,
+        ResourceUpdate { state, by, history }: ResourceUpdate<'_>,
+        out: &mut Out<ChecksOutput>,
+    ) -> Answer {
+        // Havre sets these by itself, and would overwrite what a script says.
+        if resource.is_own() {
+            let text = format!("{resource} is set by Havre itself: set a resource of class custom");
+            return Answer::refused(RefusalCode::InvalidRequest, text);
+        }
+        let Some(place) = self.resources.place(resource, now) else {
+            let text = format!("no room for {resource}: too many resources of this module");
+            return Answer::refused(RefusalCode::InvalidRequest, text);
+        };
+        let before = self.resources.state(place);
+        self.set(now, place, state, ResourceCause { by, detail: "" }, out);
+        if !history && before != state {
+            self.resources.forget_last(place);
+        }
+        for (checker, own) in self.checkers.iter_mut().zip(&self.places) {
+            if *own == place {
+                checker.told();
+            }
+        }
+        Answer::Accepted
+    }
+
+    fn switch(
+        &mut self,
+        now: Instant,
+        switch: MaintenanceSwitch,
+        on: bool,
+        out: &mut Out<ChecksOutput>,
+    ) -> Answer {
+        let switches = &mut self.record.switches;
+        match switch {
+            MaintenanceSwitch::Errd => switches.errd = on,
+            MaintenanceSwitch::Checker => switches.checker = on,
+            MaintenanceSwitch::Failover => switches.failover = Some(on),
+            MaintenanceSwitch::Boot if !self.settings.boot_by_switch => {
+                let text = "boot is set in userconfig.xml: change <service boot=\"...\"> there";
+                return Answer::refused(RefusalCode::Conflict, text.to_owned());
+            }
+            MaintenanceSwitch::Boot => switches.boot = Some(on),
+        }
+        let word = if on { "on" } else { "off" };
+        self.notify(EventKind::Message(format!("{} switched {word}", switch.word())), out);
+        self.show_switches(now);
+        self.persist(now, None, out);
+        if switch == MaintenanceSwitch::Failover {
+            out.push(ChecksOutput::Failover(on));
+        }
+        self.switch_checkers(now, out);
+        Answer::Accepted
+    }
+
+    /// Shows the switches as resources of class `usersetting`.
+    pub(super) fn show_switches(&mut self, now: Instant) {
+        let switches = self.record.switches;
+        let shown = [
+            ("errd", Some(switches.errd)),
+            ("checker", Some(switches.checker)),
+            ("failover", switches.failover),
+            ("boot", switches.boot),
+        ];
+        for (id, position) in shown {
+            let name = ResourceName::new("usersetting", id);
+            if let (Some(on), Some(place)) = (position, self.resources.place(&name, now)) {
+                let state = if on { ResourceState::Up } else { ResourceState::Down };
+                self.resources.set(now, place, state, "havre", "");
+            }
+        }
+    }
+
+    fn enable(
+        &mut self,
+        now: Instant,
+        class: String,
+        on: bool,
+        out: &mut Out<ChecksOutput>,
+    ) -> Answer {
+        let known = |c: &super::Checker| c.settings().class.word() == class;
+        if !self.checkers.iter().any(known) {
+            return Answer::refused(
+                RefusalCode::NotFound,
+                format!("no checker of this module is of class {class}"),
+            );
+        }
+        let word = if on { "enabled" } else { "disabled" };
+        self.notify(EventKind::Message(format!("class {class} {word}")), out);
+        self.record.classes.insert(class, on);
+        self.persist(now, None, out);
+        self.switch_checkers(now, out);
+        Answer::Accepted
+    }
+}

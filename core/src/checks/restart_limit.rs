@@ -1,0 +1,327 @@
+//! The loop guard: an application that fails again and again is stopped instead of being repaired
+//! for ever.
+//!
+//! ```text
+//!            detection, count <= maxloop: go on          count > maxloop: stop
+//!   Counting ---------------------------------> Counting ----------------------> Stopped
+//!      ^  window over, or an administrator acted             maxloop_retry: back-off |
+//!      +-----------------------------------------------------------------------------+
+//! ```
+//! The count is durable before a repair begins, so that a power cut in the middle of a repair does
+//! not reset it. The window does not age while the power is off. An automatic start begins a
+//! window, too: if it passes without a detection, the next pause is as short as the first.
+
+use std::time::Duration;
+
+use crate::{
+    checks_record::{ChecksRecord, LoopStatus},
+    mutant::{self, Mutant},
+    time::Instant,
+};
+
+/// Longest pause before an automatic start.
+const RETRY_PAUSE_MAX: Duration = Duration::from_hours(24);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct LoopSettings {
+    /// `maxloop`: detections in one window that are repaired; one more stops the module.
+    pub max: u32,
+    /// `loop_interval`: length of the window; zero switches the guard off.
+    pub interval: Duration,
+    /// `maxloop_retry`: first pause before an automatic start; `None`: the module stays stopped.
+    pub retry: Option<Duration>,
+}
+
+/// What follows from a detection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestartLimitOutcome {
+    /// Repair.
+    Go,
+    /// Stop: it was repaired often enough.
+    Exhausted,
+}
+
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+pub struct RestartLimit {
+    settings: LoopSettings,
+    count: u32,
+    /// Age of the window at `since`.
+    age: Duration,
+    since: Instant,
+    retries: u32,
+    stopped: bool,
+    retry_at: Option<Instant>,
+}
+
+impl RestartLimit {
+    /// Continues from the record. After a stop by `maxloop`, the pause before the automatic start
+    /// begins again now.
+    pub fn new(settings: LoopSettings, record: &ChecksRecord, now: Instant) -> Self {
+        let mut restart_limit = Self {
+            settings,
+            count: record.count,
+            age: record.age,
+            since: now,
+            retries: record.retries,
+            stopped: record.stopped,
+            retry_at: None,
+        };
+        if restart_limit.stopped {
+            restart_limit.retry_at = restart_limit.pause().map(|pause| now + pause);
+        }
+        restart_limit
+    }
+
+    /// Whether detections are counted at all.
+    pub fn counts(&self) -> bool {
+        !self.settings.interval.is_zero()
+    }
+
+    fn age(&self, now: Instant) -> Duration {
+        self.age.saturating_add(now.since(self.since))
+    }
+
+    fn begin_window(&mut self, now: Instant) {
+        (self.age, self.since) = (Duration::ZERO, now);
+    }
+
+    fn expire(&mut self, now: Instant) {
+        if !self.stopped && self.age(now) >= self.settings.interval {
+            self.count = 0;
+            self.retries = 0;
+        }
+    }
+
+    pub fn detected(&mut self, now: Instant) -> RestartLimitOutcome {
+        if !self.counts() {
+            return RestartLimitOutcome::Go;
+        }
+        self.expire(now);
+        if self.count == 0 {
+            self.begin_window(now);
+        }
+        self.count = self.count.saturating_add(1);
+        if self.count <= self.settings.max || mutant::active(Mutant::LoopForever) {
+            return RestartLimitOutcome::Go;
+        }
+        self.stopped = true;
+        self.retry_at = self.pause().map(|pause| now + pause);
+        RestartLimitOutcome::Exhausted
+    }
+
+    /// Pause before the next automatic start: doubled each time.
+    fn pause(&self) -> Option<Duration> {
+        let first = self.settings.retry?;
+        let factor = 1u32.checked_shl(self.retries.min(20)).unwrap_or(u32::MAX);
+        Some(first.saturating_mul(factor).min(RETRY_PAUSE_MAX))
+    }
+
+    /// Counts a detection that a script repairs by itself (`incloop`): never stops the module.
+    pub fn increment(&mut self, now: Instant) {
+        let (stopped, retry_at) = (self.stopped, self.retry_at);
+        self.detected(now);
+        (self.stopped, self.retry_at) = (stopped, retry_at);
+    }
+
+    /// An administrator acted: counts from zero again. Returns whether that changes anything.
+    pub fn reset(&mut self) -> bool {
+        let changed = self.count > 0 || self.stopped || self.retries > 0;
+        (self.count, self.retries, self.stopped, self.retry_at) = (0, 0, false, None);
+        changed
+    }
+
+    /// The module left STOP, whoever started it: cancels the automatic start. Returns whether the
+    /// module had been stopped by `maxloop`.
+    pub fn started(&mut self) -> bool {
+        self.retry_at = None;
+        std::mem::take(&mut self.stopped)
+    }
+
+    /// Whether an automatic start is due. If so, the guard counts from zero again, and its next
+    /// pause is longer.
+    pub fn retry(&mut self, now: Instant) -> bool {
+        let due = self.retry_at.is_some_and(|at| now >= at);
+        if due {
+            (self.count, self.stopped, self.retry_at) = (0, false, None);
+            self.retries = self.retries.saturating_add(1);
+            self.begin_window(now);
+        }
+        due
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// Writes the guard's state into the record.
+    pub fn save(&self, now: Instant, record: &mut ChecksRecord) {
+        record.count = self.count;
+        let open = self.count > 0 || self.retries > 0;
+        record.age = if open { self.age(now) } else { Duration::ZERO };
+        record.retries = self.retries;
+        record.stopped = self.stopped;
+    }
+
+    pub fn status(&self, now: Instant) -> LoopStatus {
+        let open = self.counts() && self.count > 0 && self.age(now) < self.settings.interval;
+        let count = if open || self.stopped { self.count } else { 0 };
+        LoopStatus {
+            count,
+            max: self.settings.max,
+            reached: self.counts() && count > self.settings.max,
+            until: open.then(|| now + (self.settings.interval - self.age(now))),
+            retry_at: self.retry_at,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_hours(1);
+
+    fn settings(retry: Option<Duration>) -> LoopSettings {
+        LoopSettings { max: 3, interval: HOUR * 24, retry }
+    }
+
+    fn at(minutes: u64) -> Instant {
+        Instant::ZERO + Duration::from_mins(minutes)
+    }
+
+    fn fresh(retry: Option<Duration>) -> RestartLimit {
+        RestartLimit::new(settings(retry), &ChecksRecord::default(), Instant::ZERO)
+    }
+
+    #[test]
+    fn the_fourth_detection_within_the_window_stops() {
+        let mut restart_limit = fresh(None);
+        let verdicts = [1, 2, 3, 4].map(|minute| restart_limit.detected(at(minute)));
+        assert_eq!(
+            verdicts,
+            [
+                RestartLimitOutcome::Go,
+                RestartLimitOutcome::Go,
+                RestartLimitOutcome::Go,
+                RestartLimitOutcome::Exhausted
+            ]
+        );
+        assert!(restart_limit.status(at(4)).reached);
+        assert_eq!(restart_limit.deadline(), None, "it stays stopped");
+    }
+
+    #[test]
+    fn the_window_begins_with_the_first_detection_and_ends_the_count() {
+        let mut restart_limit = fresh(None);
+        for minute in [0, 1, 2] {
+            restart_limit.detected(at(minute));
+        }
+        assert_eq!(restart_limit.status(at(60 * 24 - 1)).count, 3);
+        assert_eq!(restart_limit.status(at(60 * 24)).count, 0);
+        assert_eq!(restart_limit.detected(at(60 * 24)), RestartLimitOutcome::Go);
+        assert_eq!(restart_limit.status(at(60 * 24)).count, 1);
+    }
+
+    #[test]
+    fn a_power_cut_does_not_reset_the_count() {
+        let mut restart_limit = fresh(None);
+        let mut record = ChecksRecord::default();
+        for minute in [10, 20, 30] {
+            restart_limit.detected(at(minute));
+            restart_limit.save(at(minute), &mut record);
+        }
+        assert_eq!((record.count, record.age), (3, Duration::from_mins(20)));
+        let mut restart_limit = RestartLimit::new(settings(None), &record, at(1));
+        assert_eq!(restart_limit.detected(at(2)), RestartLimitOutcome::Exhausted);
+    }
+
+    #[test]
+    fn an_administrator_resets_the_count() {
+        let mut restart_limit = fresh(None);
+        for minute in [1, 2, 3, 4] {
+            restart_limit.detected(at(minute));
+        }
+        assert!(restart_limit.reset());
+        assert!(!restart_limit.reset(), "there is nothing more to reset");
+        assert_eq!(restart_limit.detected(at(5)), RestartLimitOutcome::Go);
+    }
+
+    #[test]
+    fn retries_wait_longer_each_time_and_survive_a_restart() {
+        let pause = Duration::from_mins(5);
+        let mut restart_limit = fresh(Some(pause));
+        let mut now = Instant::ZERO;
+        for expected in [5, 10, 20, 40] {
+            while restart_limit.detected(now) == RestartLimitOutcome::Go {
+                now += Duration::from_secs(1);
+            }
+            let due = now + Duration::from_mins(expected);
+            assert_eq!(restart_limit.deadline(), Some(due));
+            assert!(!restart_limit.retry(due.before(Duration::from_nanos(1))));
+            let mut record = ChecksRecord::default();
+            restart_limit.save(now, &mut record);
+            let again = RestartLimit::new(settings(Some(pause)), &record, at(1));
+            assert_eq!(again.deadline(), Some(at(1 + expected)), "counted from the restart");
+            now = due;
+            assert!(restart_limit.retry(now));
+        }
+    }
+
+    /// Detects failures until the guard stops the module. Returns when it will start it again.
+    fn exhausted(restart_limit: &mut RestartLimit, now: Instant) -> Option<Instant> {
+        while restart_limit.detected(now) == RestartLimitOutcome::Go {}
+        restart_limit.deadline()
+    }
+
+    #[test]
+    fn a_window_without_detections_makes_the_pause_short_again_also_across_a_restart() {
+        let pause = Some(Duration::from_mins(5));
+        let mut restart_limit = fresh(pause);
+        assert_eq!(exhausted(&mut restart_limit, at(0)), Some(at(5)));
+        assert!(restart_limit.retry(at(5)));
+        let mut record = ChecksRecord::default();
+        restart_limit.save(at(65), &mut record);
+        assert_eq!(record.age, HOUR);
+        let mut early = RestartLimit::new(settings(pause), &record, at(0));
+        assert_eq!(exhausted(&mut early, at(60 * 22)), Some(at(60 * 22 + 10)));
+        let mut late = RestartLimit::new(settings(pause), &record, at(0));
+        assert_eq!(exhausted(&mut late, at(60 * 23)), Some(at(60 * 23 + 5)));
+    }
+
+    #[test]
+    fn a_module_that_is_started_after_a_stop_by_maxloop_is_patient_again_when_the_window_is_over() {
+        let mut restart_limit = fresh(Some(HOUR));
+        exhausted(&mut restart_limit, at(0));
+        let mut record = ChecksRecord::default();
+        restart_limit.save(at(0), &mut record);
+        let mut restart_limit = RestartLimit::new(settings(Some(HOUR)), &record, at(0));
+        assert!(restart_limit.started());
+        assert!(!restart_limit.started(), "it was said already");
+        assert_eq!(restart_limit.deadline(), None);
+        assert_eq!(
+            restart_limit.clone().detected(at(1)),
+            RestartLimitOutcome::Exhausted,
+            "the count goes on"
+        );
+        assert_eq!(restart_limit.detected(at(60 * 24)), RestartLimitOutcome::Go);
+    }
+
+    #[test]
+    fn a_window_of_zero_switches_the_guard_off() {
+        let none = LoopSettings { max: 0, interval: Duration::ZERO, retry: None };
+        let mut restart_limit = RestartLimit::new(none, &ChecksRecord::default(), Instant::ZERO);
+        assert!(
+            (0..100).all(|minute| restart_limit.detected(at(minute)) == RestartLimitOutcome::Go)
+        );
+    }
+
+    #[test]
+    fn counting_for_a_handler_does_not_stop_by_itself() {
+        let mut restart_limit = fresh(Some(HOUR));
+        for minute in 0..4 {
+            restart_limit.increment(at(minute));
+        }
+        assert!(restart_limit.status(at(4)).reached);
+        assert_eq!(restart_limit.deadline(), None);
+    }
+}

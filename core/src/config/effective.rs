@@ -1,0 +1,114 @@
+//! The settings in effect: a `userconfig.xml` with its macros expanded and its defaults filled in.
+//!
+//! `havre config show` prints the result. The file must have passed the parser before.
+
+use std::{collections::BTreeMap, path::Path};
+
+use serde::Serialize;
+
+use crate::config::{
+    error::DiagnosticReport,
+    macros,
+    schema::{AttributePresence, AttributeSpec, ElementSpec, SAFE, SettingSupport, ValueKind},
+    xml::{self, XmlElement},
+};
+
+/// One element of the file, with every attribute that has an effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct EffectiveElement {
+    pub element: &'static str,
+    pub settings: Vec<EffectiveSetting>,
+    /// The text inside the element, such as failover rules.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub text: String,
+    pub children: Vec<Self>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct EffectiveSetting {
+    pub name: &'static str,
+    pub value: String,
+    /// The unit of a time that is written without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<&'static str>,
+    pub source: SettingSource,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SettingSource {
+    /// The file sets the value.
+    File,
+    /// The value is the default.
+    Default,
+    /// The default depends on other settings, and the value describes it in words.
+    Derived,
+    /// The value is hidden, because the variables of scripts often hold passwords.
+    Hidden,
+}
+
+/// The `<service>` of a module's file. `environment` has the variables that macros may use.
+pub fn service(text: &str, environment: &BTreeMap<String, String>) -> Option<EffectiveElement> {
+    let expanded = macros::expanded(text, &macros::names(text, environment));
+    let tops = xml::read(&expanded, &mut DiagnosticReport::new(Path::new("")));
+    let safe = tops.iter().find(|top| top.name == SAFE.name)?;
+    Some(effective(safe.children_named("service").next()?, SAFE.child("service")?))
+}
+
+fn effective(element: &XmlElement, spec: &'static ElementSpec) -> EffectiveElement {
+    let attributes = spec.attributes.iter().filter(|known| known.support == SettingSupport::Acted);
+    let child = |child: &XmlElement| {
+        let spec = spec.child(&child.name).filter(|spec| spec.support == SettingSupport::Acted)?;
+        Some(effective(child, spec))
+    };
+    EffectiveElement {
+        element: spec.name,
+        settings: attributes.filter_map(|known| setting(element, known)).collect(),
+        text: element
+            .sections
+            .iter()
+            .map(|part| part.text.as_str())
+            .collect::<String>()
+            .trim()
+            .into(),
+        children: element.children.iter().filter_map(child).collect(),
+    }
+}
+
+fn setting(element: &XmlElement, spec: &AttributeSpec) -> Option<EffectiveSetting> {
+    let (value, source) = match (element.attribute(spec.name), spec.presence) {
+        (Some(_), _) if element.name == "var" && spec.name == "value" => {
+            ("***", SettingSource::Hidden)
+        }
+        (Some(written), _) => (written.value.trim(), SettingSource::File),
+        (None, AttributePresence::Default(value)) => (value, SettingSource::Default),
+        (None, AttributePresence::Optional(words)) => (words, SettingSource::Derived),
+        (None, AttributePresence::Required) => return None,
+    };
+    let unit = match spec.kind {
+        ValueKind::Time(unit, ..) if value.parse::<f64>().is_ok() => Some(unit.suffix()),
+        _ => None,
+    };
+    Some(EffectiveSetting { name: spec.name, value: value.to_owned(), unit, source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn macros_are_expanded_defaults_are_added_and_variables_are_hidden() {
+        let text = r#"<safe><macro name="P" value="250"/><service mode="mirror">
+            <heart pulse="%P%"><heartbeat name="default"/></heart>
+            <user><var name="PASSWORD" value="secret"/></user></service></safe>"#;
+        let service = service(text, &BTreeMap::new()).expect("it has a service");
+        let [heart, user] = &service.children[..] else { panic!("{service:?}") };
+        let of_heart = |name| {
+            let found = heart.settings.iter().find(|setting| setting.name == name).expect(name);
+            (found.value.as_str(), found.unit, found.source)
+        };
+        assert_eq!(of_heart("pulse"), ("250", Some("ms"), SettingSource::File));
+        assert_eq!(of_heart("timeout"), ("30000", Some("ms"), SettingSource::Default));
+        assert!(!format!("{user:?}").contains("secret"));
+    }
+}

@@ -1,0 +1,259 @@
+//! Failback after a failed start: a node that cannot run the application gives the role back.
+//!
+//! A promotion outdates the peer before the application starts, and a start script that fails may
+//! have changed data. So the node stops the application, stays the source of the data until the
+//! peer is in sync, and only then stops.
+//!
+//! ```text
+//!   Promoting -- start fails --> Returning -- peer in sync, lost or stuck --> Stopping
+//! ```
+//! If the data path itself cannot be opened, nothing was written in the new generation. The node
+//! then retracts that generation, which makes the peer's copy count as complete again.
+
+use std::time::Duration;
+
+use super::{
+    Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, RoleSearch, SWAP_LIMIT,
+    SecondaryProgress, health::RESYNC_STALL,
+};
+use crate::{
+    effect::UnfinishedWork,
+    event::{Actor, EventKind},
+    generation::{CopyState, Lineage, Relation, compare},
+    machine::Out,
+    module::{
+        decide::RequestedRole,
+        procedure::{self, StopGoal},
+        record::RecordChange,
+        runner::ModuleKind,
+    },
+    mutant::{self, Mutant},
+    status::{Phase, State, StateReason},
+    time::Instant,
+};
+
+/// How long a failback waits for a peer that makes no progress.
+const STUCK_LIMIT: Duration = RESYNC_STALL.saturating_mul(2);
+
+/// How far the last promotion has come.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum PromotionStage {
+    #[default]
+    None,
+    /// The data path is not open yet. `before` is the history without the new generation; a forced
+    /// promotion has none to return to.
+    Opening { before: Option<Lineage> },
+    /// The data path is open, and the application is being started.
+    Starting,
+    /// The same, and a stop was ordered meanwhile, as by `safekit stop` in a start script.
+    StopRequested,
+}
+
+impl PromotionStage {
+    pub(super) fn can_retract(&self) -> bool {
+        matches!(self, Self::Opening { before: Some(_) })
+    }
+}
+
+/// A failback that is under way, or that is owed to a peer which was not available.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+pub(super) struct Failback {
+    /// What this node does afterwards.
+    pub(super) then: StopGoal,
+    /// When the failback began.
+    since: Instant,
+}
+
+impl Failback {
+    /// One that ends in STOP.
+    pub(super) fn owed(since: Instant) -> Self {
+        Self { then: StopGoal::Stop, since }
+    }
+}
+
+impl Mirror {
+    /// Whether the peer is started and healthy, and has this node's configuration.
+    pub(super) fn peer_is_available(&self) -> bool {
+        self.summary()
+            .is_some_and(|summary| summary.started && summary.signature == self.settings.signature)
+    }
+
+    fn can_fail_back(&self) -> bool {
+        self.settings.procedure_options.replicated
+            && self.peer_is_available()
+            && !self.has_lost_storage()
+            && !mutant::active(Mutant::NoFailback)
+    }
+
+    /// Begins a failback in place of a stop that would leave the peer outdated. Returns whether it
+    /// did.
+    pub(super) fn fails_back(
+        &mut self,
+        now: Instant,
+        then: &StopGoal,
+        by: &Actor,
+        out: &mut Out<MirrorAction>,
+    ) -> bool {
+        let detected = matches!(by, Actor::Detected(_) | Actor::MaxLoop(_));
+        let start_failed = matches!(self.mode, MirrorMode::Promoting { .. })
+            && matches!(self.promotion, PromotionStage::Starting | PromotionStage::StopRequested);
+        let link = match self.mode {
+            MirrorMode::FailingBack { .. } if detected => return true,
+            // The stop follows the failback, without which no node could run the application.
+            MirrorMode::FailingBack { .. } if *then == StopGoal::Stop => {
+                self.failback = Some(Failback::owed(now));
+                return true;
+            }
+            MirrorMode::Promoting { .. } if start_failed => None,
+            MirrorMode::Primary { link } | MirrorMode::Restarting { link }
+                if link != SecondaryProgress::InSync
+                    && (self.promotion == PromotionStage::StopRequested
+                        || detected && *then == StopGoal::Stop) =>
+            {
+                Some(link)
+            }
+            _ => return false,
+        };
+        let failback = Failback { then: then.clone(), since: now };
+        if !self.can_fail_back() {
+            let owed = start_failed && *then == StopGoal::Stop;
+            self.failback = owed.then_some(failback);
+            return false;
+        }
+        self.failback = Some(failback);
+        let link = link.unwrap_or_else(|| self.need_generation(now));
+        self.begin_failback(now, link, out);
+        self.begin(now, procedure::vacate(), out);
+        true
+    }
+
+    /// A stop ends a start that has not opened the data path yet, as in `prestart`.
+    pub(super) fn owe_failback_if_starting(&mut self, now: Instant) {
+        let is_starting = match self.mode {
+            MirrorMode::Starting => true,
+            MirrorMode::Waiting(_) | MirrorMode::Acquiring { .. } => self.is_second_attempt,
+            _ => false,
+        };
+        if is_starting && self.settings.procedure_options.replicated {
+            self.failback = Some(Failback::owed(now));
+        }
+    }
+
+    /// A forced stop cannot wait for a failback, so that follows the stop.
+    pub(super) fn owe_failback_if_promoting(&mut self, now: Instant) {
+        let takes_over = matches!(self.mode, MirrorMode::Promoting { .. });
+        let is_owed =
+            self.settings.procedure_options.replicated && (takes_over || self.failback.is_some());
+        self.failback = is_owed.then(|| Failback::owed(now));
+        self.promotion = PromotionStage::None;
+    }
+
+    /// Whether a stopped node is started only to hand its data over.
+    pub(super) fn starts_for_failback(&self) -> bool {
+        self.failback.as_ref().is_some_and(|failback| failback.then == StopGoal::Stop)
+    }
+
+    pub(super) fn begin_failback(
+        &mut self,
+        now: Instant,
+        link: SecondaryProgress,
+        out: &mut Out<MirrorAction>,
+    ) {
+        let peer = &self.settings.peer_name;
+        let text =
+            format!("the application cannot run here: resynchronising {peer} for a failback");
+        self.notify(EventKind::Warning(text), out);
+        self.search = RoleSearch::default();
+        (self.outdated, self.unfit) = (false, false);
+        self.runner.later.clear();
+        self.transition(now, MirrorMode::FailingBack { link }, StateReason::Failback, out);
+    }
+
+    /// Whether the peer waits for data that only this node has.
+    fn peer_waits_for_data(&self) -> bool {
+        let own = &self.runner.record_writer.durable().lineage;
+        self.summary().is_some_and(|summary| {
+            (summary.state, summary.phase) == (State::Wait, Phase::NotReady)
+                && summary.lineage.current.is_some()
+                && own.copy == CopyState::Consistent
+                && match compare(own, &summary.lineage) {
+                    Relation::Same => summary.lineage.copy != own.copy,
+                    relation => relation == Relation::LocalNewer,
+                }
+        })
+    }
+
+    /// Lets a waiting node that cannot set the virtual address become the source for its peer.
+    pub(super) fn offers_data(&mut self, now: Instant, then: StopGoal) {
+        if self.failback.is_none() && self.can_fail_back() && self.peer_waits_for_data() {
+            self.failback = Some(Failback { then, since: now });
+        }
+    }
+
+    /// Follows every input and every time-out.
+    pub(super) fn pursue_failback(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        self.is_second_attempt &=
+            !matches!(self.mode, MirrorMode::Joining | MirrorMode::Primary { .. });
+        let Some(failback) = &self.failback else { return };
+        let idle = self.runner.sequence.is_none();
+        match self.mode {
+            MirrorMode::Stopped if self.is_shut_down => {}
+            MirrorMode::Stopped if idle && self.peer_waits_for_data() && self.can_fail_back() => {
+                self.start(now, RequestedRole::None, Actor::Automatic, out);
+            }
+            MirrorMode::FailingBack { link } if idle => {
+                let moved = self.resync_advanced_at().unwrap_or(failback.since).max(failback.since);
+                // A node that would only stop has nothing better to do than to wait.
+                let stuck = now.since(moved) >= STUCK_LIMIT && failback.then != StopGoal::Stop;
+                if link == SecondaryProgress::InSync || stuck || !self.peer_is_started() {
+                    let then = failback.then.clone();
+                    // A peer that was lost meanwhile gets the data when it returns.
+                    let owed = !self.peer_is_started() && then == StopGoal::Stop;
+                    self.failback = self.failback.take().filter(|_| owed);
+                    self.hands_back = link == SecondaryProgress::InSync;
+                    self.stop_to(now, &then, true, out);
+                }
+            }
+            MirrorMode::Joining | MirrorMode::Primary { .. } => self.failback = None,
+            _ => {}
+        }
+    }
+
+    /// Follows every input and every time-out.
+    pub(super) fn note_reminders(&mut self, out: &mut Out<MirrorAction>) {
+        if matches!(self.mode, MirrorMode::Primary { .. }) {
+            // Under `onstartfailure="ignore"` a node is primary although its start has failed.
+            self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
+        }
+        let unfinished =
+            UnfinishedWork { stop: self.has_leftovers(), failback: self.starts_for_failback() };
+        if self.runner.record_writer.remind(&self.takeover_failure, unfinished) {
+            self.persist(Vec::new(), MirrorRecordPurpose::Application, out);
+        }
+    }
+
+    fn peer_is_started(&self) -> bool {
+        self.summary().is_some_and(|summary| summary.state != State::Stop)
+    }
+
+    /// Restarts the time limit when a node has become primary only for a failback.
+    pub(super) fn failback_begins(&mut self, now: Instant) {
+        self.failback.iter_mut().for_each(|failback| failback.since = now);
+    }
+
+    /// Takes back the generation of a promotion whose data path never opened.
+    pub(super) fn retract(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let PromotionStage::Opening { before: Some(before) } = std::mem::take(&mut self.promotion)
+        else {
+            return;
+        };
+        if !self.settings.procedure_options.replicated || mutant::active(Mutant::NoFailback) {
+            return;
+        }
+        self.persist(vec![RecordChange::Retract(before)], MirrorRecordPurpose::Note, out);
+        if self.peer.alive {
+            // The peer has promised this node to wait, and needs time to take the role after that.
+            self.prepare_at = now + self.settings.timeout.max(SWAP_LIMIT / 4) * 2;
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Services that scripts start through the service manager: they run as its children, so that
+//! killing what the scripts started does not reach them.
+
+use std::{fs, path::Path, time::Duration};
+
+use tracing::warn;
+
+use crate::process::service::systemctl;
+
+/// Exists while systemd is the service manager (sd_booted(3)).
+const SYSTEMD: &str = "/run/systemd/system";
+/// How long the service manager may take to accept an order.
+const COMMAND_LIMIT: Duration = Duration::from_secs(2);
+/// Where control groups are; version 2 may have a folder of its own there.
+const GROUPS: &str = "/sys/fs/cgroup";
+
+/// Kills services. This takes seconds if the service manager is slow.
+pub(crate) fn kill(services: &[String]) {
+    if services.is_empty() || !Path::new(SYSTEMD).exists() {
+        return;
+    }
+    // Stopping them first keeps the service manager from starting them again.
+    for verb in [["--no-block", "stop"], ["--signal=SIGKILL", "kill"]] {
+        let names = services.iter().map(String::as_str);
+        let words: Vec<&str> = verb.into_iter().chain(["--"]).chain(names).collect();
+        if let Err(error) = systemctl(&words, COMMAND_LIMIT) {
+            warn!(%error, "a service may still run");
+            kill_groups(Path::new(GROUPS), services);
+        }
+    }
+}
+
+/// Kills services without the service manager, through their control groups (cgroups(7)).
+fn kill_groups(place: &Path, services: &[String]) {
+    let is_meant = |name: &str| {
+        let short = name.strip_suffix(".service");
+        short.is_some_and(|short| services.iter().any(|s| s == name || s == short))
+    };
+    for entry in fs::read_dir(place).into_iter().flatten().flatten() {
+        let (name, path) = (entry.file_name(), entry.path());
+        let name = name.to_str().unwrap_or_default();
+        if is_meant(name) {
+            // The service may have ended meanwhile.
+            let _ = fs::write(path.join("cgroup.kill"), "1");
+        } else if name.ends_with(".slice") || name == "unified" {
+            // Containers may have services of the same name, but their groups are no slices.
+            kill_groups(&path, services);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn services_are_killed_without_their_manager_but_not_those_of_containers() {
+        let place = tempfile::tempdir().expect("a directory");
+        let own = place.path().join("unified/system.slice/db.service");
+        let other = place.path().join("system.slice/web.service");
+        let foreign = place.path().join("machine.slice/guest.scope/system.slice/db.service");
+        for group in [&own, &other, &foreign] {
+            fs::create_dir_all(group).expect("made");
+        }
+        kill_groups(place.path(), &["db".to_owned()]);
+        let killed = |group: &Path| group.join("cgroup.kill").exists();
+        assert_eq!([&own, &other, &foreign].map(|g| killed(g)), [true, false, false]);
+    }
+}

@@ -1,0 +1,170 @@
+//! What was changed after a moment is found, and nothing else.
+
+use std::{
+    fs::{self, File, Permissions},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    sync::Mutex,
+};
+
+use havre_core::replication::{item::REGION_BYTES, record::Location};
+use havre_replication::files::exclusions::ExcludedEntries;
+use tempfile::{TempDir, tempdir};
+
+use super::*;
+use crate::storage::volume::fs::root_handle;
+
+/// Replicated directories, by number, with which nobody waits for a search.
+pub(in crate::storage::volume) static IMPATIENT: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+
+fn at(path: &str) -> Location {
+    Location::new(0, path.as_bytes())
+}
+
+fn entries(path: &str) -> DirtyItem {
+    DirtyItem::Entries { directory: at(path) }
+}
+
+fn attributes(path: &str) -> DirtyItem {
+    DirtyItem::Attributes { at: at(path) }
+}
+
+fn file(path: &str) -> DirtyItem {
+    DirtyItem::File { file: at(path) }
+}
+
+/// A copy with some files, and what is known of it now.
+fn copy() -> (TempDir, KnownCopyState) {
+    let dir = tempdir().expect("tempdir");
+    fs::create_dir_all(dir.path().join("a/b")).expect("mkdir");
+    fs::create_dir(dir.path().join("c")).expect("mkdir");
+    for name in ["a/f", "a/b/f", "c/f"] {
+        fs::write(dir.path().join(name), b"text").expect("write");
+    }
+    let large = File::create(dir.path().join("c/large")).expect("create");
+    large.set_len(REGION_BYTES + 1).expect("set_len");
+    fs::hard_link(dir.path().join("c/f"), dir.path().join("c/g")).expect("link");
+    let root = fs::metadata(dir.path()).expect("stat").ino();
+    let known = known_now(vec![root]);
+    (dir, known)
+}
+
+fn known_now(roots: Vec<u64>) -> KnownCopyState {
+    let until = KnownCopyState::now();
+    KnownCopyState { until, own_until: until, roots }
+}
+
+fn search(dir: &Path, known: &KnownCopyState) -> OfflineChangeScan {
+    let places =
+        ReplicatedDirectories::new([(root_handle(dir).expect("open"), ExcludedEntries::default())]);
+    let mut search = OfflineChangeScan::new(places, known.clone());
+    // One directory at a time.
+    while !search.go_on(Duration::ZERO) {}
+    search
+}
+
+#[track_caller]
+fn assert_found<const N: usize>(dir: &Path, known: &KnownCopyState, expected: [DirtyItem; N]) {
+    let search = search(dir, known);
+    assert!(!search.everything);
+    assert_eq!(search.found, BTreeSet::from(expected));
+}
+
+#[test]
+fn threads_that_share_many_directories_and_a_large_one_miss_nothing() {
+    let (dir, _) = copy();
+    let names =
+        Vec::from_iter((0..5_000).map(|n| format!("d{}/{n}", if n < 4_900 { 0 } else { n })));
+    for name in names.iter().map(|name| dir.path().join(name)) {
+        fs::create_dir_all(name.parent().expect("it has one")).expect("mkdir");
+        fs::write(name, b"").expect("write");
+    }
+    let places = ReplicatedDirectories::new([(
+        root_handle(dir.path()).expect("open"),
+        ExcludedEntries::default(),
+    )]);
+    let known = known_now(numbers(&places));
+    let mut expected = BTreeSet::new();
+    for name in names.iter().step_by(7) {
+        fs::write(dir.path().join(name), b"changed").expect("write");
+        let file = Location::new(0, name.as_bytes());
+        expected.extend([DirtyItem::Attributes { at: file.clone() }, DirtyItem::File { file }]);
+    }
+    let mut search = OfflineChangeScan::new(places, known);
+    while !search.go_on(SLICE) {}
+    assert_eq!(search.found, expected);
+}
+
+#[test]
+fn nothing_is_found_where_nothing_was_changed() {
+    let (dir, known) = copy();
+    fs::read(dir.path().join("a/f")).expect("read");
+    assert_found(dir.path(), &known, []);
+}
+
+#[test]
+fn a_file_is_found_whatever_its_modification_time_says() {
+    let (dir, known) = copy();
+    let path = dir.path().join("a/b/f");
+    let before = fs::metadata(&path).expect("stat").modified().expect("a time");
+    fs::write(&path, b"TEXT").expect("write");
+    File::options().write(true).open(&path).expect("open").set_modified(before).expect("utimes");
+    fs::set_permissions(dir.path().join("c/g"), Permissions::from_mode(0o600)).expect("chmod");
+    let names = [attributes("c/f"), file("c/f"), attributes("c/g"), file("c/g"), entries("c")];
+    let found: Vec<DirtyItem> =
+        names.into_iter().chain([attributes("a/b/f"), file("a/b/f")]).collect();
+    assert_found::<7>(dir.path(), &known, found.try_into().expect("seven"));
+}
+
+#[test]
+fn the_entries_of_a_changed_directory_cover_its_small_files() {
+    let (dir, known) = copy();
+    fs::remove_file(dir.path().join("c/g")).expect("unlink");
+    File::options()
+        .write(true)
+        .open(dir.path().join("c/large"))
+        .expect("open")
+        .set_len(1 << 30)
+        .expect("set_len");
+    assert_found(dir.path(), &known, [attributes("c"), entries("c"), file("c/large")]);
+}
+
+#[test]
+fn a_directory_that_may_have_been_moved_is_found_with_all_that_is_in_it() {
+    let (dir, known) = copy();
+    fs::rename(dir.path().join("c"), dir.path().join("a/c")).expect("rename");
+    let tree = |path| DirtyItem::Tree { directory: at(path) };
+    assert_found(dir.path(), &known, [attributes(""), entries(""), tree("a")]);
+}
+
+#[test]
+fn everything_is_found_where_no_time_says_anything() {
+    let (dir, known) = copy();
+    let (other, _) = copy();
+    assert!(search(other.path(), &known).everything, "another directory has the name");
+    let mut later = known;
+    later.until.seconds += 1000;
+    assert!(search(dir.path(), &later).everything, "the clock was set back");
+}
+
+#[test]
+fn everything_is_found_where_too_much_was_changed() {
+    let dir = tempdir().expect("tempdir");
+    let names = (0..=FOUND_MAX / 2).map(|n| dir.path().join(n.to_string()));
+    names.clone().for_each(|name| fs::write(name, b"").expect("write"));
+    let root = fs::metadata(dir.path()).expect("stat").ino();
+    let known = known_now(vec![root]);
+    let mode = Permissions::from_mode(0o600);
+    names.for_each(|name| fs::set_permissions(name, mode.clone()).expect("chmod"));
+    assert!(search(dir.path(), &known).everything);
+}
+
+#[test]
+fn after_a_crash_large_files_that_the_application_wrote_are_not_compared_whole() {
+    let (dir, mut known) = copy();
+    known.own_until.seconds += 1000;
+    let large = File::options().write(true).open(dir.path().join("c/large")).expect("open");
+    large.set_len(1 << 30).expect("set_len");
+    fs::write(dir.path().join("a/f"), b"TEXT").expect("write");
+    assert_found(dir.path(), &known, [attributes("a/f"), file("a/f"), attributes("c/large")]);
+}

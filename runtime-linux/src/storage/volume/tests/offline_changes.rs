@@ -1,0 +1,183 @@
+//! Files that are changed while the module is stopped are equal after the next start.
+
+use std::os::unix::fs::MetadataExt as _;
+
+use havre_harness::need;
+use havre_replication::files::dirty_set::DirtySet;
+
+use super::*;
+use crate::storage::volume::offline_changes::tests::IMPATIENT;
+
+/// In sync with some files, then stopped.
+fn stopped() -> Pair {
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    let path = |name| pair.source.path(name);
+    for name in ["conf", "app", "app.new", "data"] {
+        fs::create_dir(path(name)).expect("mkdir");
+        fs::create_dir(path(name).join("lib")).expect("mkdir");
+        write_synced(&path(name).join("lib/f"), name.as_bytes());
+        write_synced(&path(name).join("gone"), b"x");
+    }
+    write_synced(&path("data/large"), &pattern(9 << 20, 1));
+    // Times that are set late, too.
+    fs::write(path("data/log"), b"not synced").expect("write");
+    close(&mut pair);
+    pair
+}
+
+fn close(pair: &mut Pair) {
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.target.ask_ok(VolumeRequest::Close { clean: false });
+    (pair.source.running, pair.target.running) = (None, None);
+}
+
+fn start_again(pair: &mut Pair) -> u64 {
+    pair.generation += 1;
+    pair.source.boot();
+    pair.serve();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync()
+}
+
+fn table(node: &Node) -> DirtySet {
+    node.settings.open_dirty_set().expect("the marks")
+}
+
+/// What a technician does, and an upgrade of the application.
+fn change(node: &Node) {
+    fs::write(node.path("conf/lib/f"), b"CONF").expect("write");
+    fs::remove_file(node.path("conf/gone")).expect("unlink");
+    fs::write(node.path("conf/added"), b"added").expect("write");
+    fs::set_permissions(node.path("data/gone"), fs::Permissions::from_mode(0o640)).expect("chmod");
+    fs::rename(node.path("app"), node.path("app.old")).expect("rename");
+    fs::rename(node.path("app.new"), node.path("app")).expect("rename");
+    let large = OpenOptions::new().write(true).open(node.path("data/large")).expect("open");
+    large.write_all_at(b"changed", 8 << 20).expect("write");
+}
+
+#[test]
+fn a_stop_and_a_start_mark_nothing_if_nothing_was_changed() {
+    need::root();
+    let mut pair = stopped();
+    assert!(table(&pair.source).known().is_some() && table(&pair.target).known().is_some());
+    assert_eq!(start_again(&mut pair), 0);
+    let known = |node| table(node).known().map(<[u8]>::to_vec);
+    assert_eq!((known(&pair.source), known(&pair.target)), (None, None), "a crash notes nothing");
+    close(&mut pair);
+    pair.source.boot();
+    pair.serve();
+    assert_eq!(table(&pair.source).dirty_regions(), []);
+}
+
+#[test]
+fn what_is_changed_on_a_stopped_primary_reaches_the_secondary() {
+    need::root();
+    let mut pair = stopped();
+    change(&pair.source);
+    let copied = start_again(&mut pair);
+    assert!(copied < 1 << 20, "{copied} bytes for small changes");
+    assert_eq!(fs::read(pair.target.path("conf/lib/f")).expect("there"), b"CONF");
+    assert_eq!(fs::read(pair.target.path("app/lib/f")).expect("there"), b"app.new");
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn what_is_changed_on_a_stopped_secondary_is_taken_back() {
+    need::root();
+    let mut pair = stopped();
+    change(&pair.target);
+    start_again(&mut pair);
+    assert_eq!(fs::read(pair.target.path("conf/lib/f")).expect("there"), b"conf");
+    assert!(!pair.target.path("conf/added").exists());
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn a_long_search_keeps_no_application_waiting_and_ends_before_the_copies_count_as_equal() {
+    need::root();
+    let mut pair = stopped();
+    change(&pair.source);
+    change(&pair.target);
+    fs::write(pair.target.path("data/lib/f"), b"only there").expect("write");
+    for n in 0..300 {
+        fs::create_dir(pair.source.path(&format!("data/lib/{n}"))).expect("mkdir");
+    }
+    let numbers =
+        [&pair.source, &pair.target].map(|node| fs::metadata(&node.dir).expect("stat").ino());
+    IMPATIENT.lock().expect("no panic").extend(numbers);
+    pair.source.boot();
+    pair.serve();
+    write_synced(&pair.source.path("conf/lib/f"), b"of the application");
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    assert_eq!(fs::read(pair.target.path("data/lib/f")).expect("there"), b"data");
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn what_others_write_after_a_crash_reaches_the_other_node_or_is_taken_back() {
+    need::root();
+    let mut pair = stopped();
+    start_again(&mut pair);
+    for node in [&mut pair.source, &mut pair.target] {
+        let (handle, _) = node.running.take().expect("the node runs");
+        handle.die();
+        // What a reboot leaves behind: nothing over the directories.
+        crate::fuse::unmount(&node.dir).expect("unmounted");
+    }
+    fs::write(pair.source.path("conf/lib/f"), b"CONF").expect("write");
+    fs::rename(pair.source.path("app"), pair.source.path("app.old")).expect("rename");
+    fs::rename(pair.source.path("app.new"), pair.source.path("app")).expect("rename");
+    fs::write(pair.target.path("data/lib/f"), b"only there").expect("write");
+    pair.target.boot();
+    let copied = start_again(&mut pair);
+    assert!((1..1 << 20).contains(&copied), "{copied} bytes for small changes");
+    assert_eq!(fs::read(pair.target.path("conf/lib/f")).expect("there"), b"CONF");
+    assert_eq!(fs::read(pair.target.path("data/lib/f")).expect("there"), b"data");
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn a_directory_that_lost_its_data_is_served_by_order_only_and_copied_whole() {
+    need::root();
+    let mut pair = stopped();
+    for entry in fs::read_dir(&pair.source.dir).expect("readable") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.expect("gone");
+    }
+    pair.source.running = Some(start(pair.source.settings.clone()).expect("a data path"));
+    let looked = pair.source.ask(VolumeRequest::Prepare);
+    assert!(matches!(&looked, Outcome::Foreign(text) if text.contains("--force")), "{looked:?}");
+    let generation = generation(9);
+    let served = pair.source.ask(VolumeRequest::Serve { generation, held: false });
+    assert!(matches!(served, Outcome::Failed(_)), "{served:?}");
+    // The other node serves, and this one is its copy from then on.
+    std::mem::swap(&mut pair.source, &mut pair.target);
+    let (source, target) = (pair.source.settings.listen, pair.target.settings.listen);
+    assert_eq!(source, target, "one address serves both");
+    start_again(&mut pair);
+    assert_eq!(fs::read(pair.target.path("conf/lib/f")).expect("there"), b"conf");
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn every_directory_that_lost_its_data_is_named() {
+    need::root();
+    let mut node = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back).source;
+    let second = tempdir().expect("tempdir");
+    let first = node.settings.rfs.directories[0].clone();
+    let dirs = [node.dir.clone(), second.path().to_owned()];
+    node.settings.rfs.directories.push(ReplicatedConfig { dir: dirs[1].clone(), ..first });
+    node.boot();
+    node.ask_ok(VolumeRequest::Serve { generation: generation(1), held: false });
+    node.ask_ok(VolumeRequest::Close { clean: true });
+    for dir in &dirs {
+        fs::remove_dir_all(dir.join(".havre")).expect("a label was there");
+    }
+    node.running = Some(start(node.settings.clone()).expect("a data path"));
+    let looked = node.ask(VolumeRequest::Prepare);
+    let Outcome::Foreign(text) = &looked else { panic!("{looked:?}") };
+    assert!(dirs.iter().all(|dir| text.contains(&dir.display().to_string())), "{text}");
+}

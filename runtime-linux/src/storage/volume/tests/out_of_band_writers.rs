@@ -1,0 +1,471 @@
+//! Others who write past a data path: prevented where that is possible, found and repaired where it
+//! is not. They are children of the test: nobody else on the machine is looked at.
+
+use std::{
+    io::{BufRead as _, BufReader, Write as _},
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+};
+
+use havre_harness::need;
+
+use super::*;
+
+/// A shell that does what it is told.
+struct Shell {
+    child: Child,
+    commands: ChildStdin,
+    answers: BufReader<ChildStdout>,
+}
+
+impl Shell {
+    fn start(program: &str, arguments: &[&str]) -> Self {
+        let mut command = Command::new(program);
+        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.stderr(Stdio::null()).spawn().expect("a part of util-linux");
+        let commands = child.stdin.take().expect("asked for");
+        let answers = BufReader::new(child.stdout.take().expect("asked for"));
+        Self { child, commands, answers }
+    }
+
+    /// A shell with mounts of its own, as in a container: what is mounted outside later is not seen
+    /// there.
+    fn apart() -> Self {
+        Self::start("unshare", &["--mount", "--propagation", "private", "sh"])
+    }
+
+    /// Whether the command succeeded.
+    #[track_caller]
+    fn run(&mut self, command: &str) -> bool {
+        writeln!(self.commands, "({command}); echo $?").expect("the shell listens");
+        let mut answer = String::new();
+        self.answers.read_line(&mut answer).expect("the shell answers");
+        answer.trim() == "0"
+    }
+
+    /// Runs the command in the shell itself, so that what it opens stays open.
+    #[track_caller]
+    fn keep(&mut self, command: &str) {
+        writeln!(self.commands, "{command}; echo $?").expect("the shell listens");
+        let mut answer = String::new();
+        self.answers.read_line(&mut answer).expect("the shell answers");
+        assert_eq!(answer.trim(), "0", "{command}");
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// A pair whose data paths look for strangers, as those of daemons do.
+fn watchful() -> Pair {
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    for node in [&mut pair.source, &mut pair.target] {
+        node.settings.descriptor_store = Some(node.state.path().join("no-holder"));
+    }
+    pair
+}
+
+fn begin(pair: &mut Pair) {
+    pair.source.boot();
+    pair.serve();
+    // Whatever was there before is copied, however long ago it was made.
+    pair.admit(true);
+    pair.follow();
+    pair.in_sync();
+}
+
+#[test]
+fn a_container_from_before_writes_to_the_mount_and_cannot_write_to_the_cover() {
+    need::root();
+    let mut pair = watchful();
+    let elsewhere = tempdir().expect("tempdir");
+    let mut containers = [Shell::apart(), Shell::apart(), Shell::apart()];
+    let [plain, bound, second] = &mut containers;
+    // One sees the directory under its own name, one a part of it under another.
+    fs::create_dir(pair.source.path("part")).expect("mkdir");
+    let (source, target) = (pair.source.dir.display(), pair.target.dir.display());
+    let (source, target) = (source.to_string(), target.to_string());
+    let part = elsewhere.path().display().to_string();
+    assert!(bound.run(&format!("mount --bind {source}/part {part}")));
+    assert!(second.run(&format!("echo spoilt >{target}/before")));
+    begin(&mut pair);
+    until("a cover elsewhere", || !second.run(&format!("echo spoilt >{target}/after")));
+    until("writes of a container at the other node", || {
+        assert!(plain.run(&format!("echo plain >{source}/plain")));
+        assert!(bound.run(&format!("echo bound >{part}/bound")));
+        let there = |name, text| fs::read(pair.target.path(name)).is_ok_and(|found| found == text);
+        there("plain", b"plain\n") && there("part/bound", b"bound\n")
+    });
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.target.ask_ok(VolumeRequest::Close { clean: false });
+    assert_equal(&Tree::read(&pair.source.dir), &Tree::read(&pair.target.dir));
+    assert!(bound.run(&format!("echo bare >{part}/bare")), "nothing is left there");
+    assert_eq!(fs::read(pair.source.path("part/bare")).expect("beneath"), b"bare\n");
+    assert!(second.run(&format!("echo bare >{target}/bare")));
+}
+
+/// Waits for a sentence that names somebody.
+#[track_caller]
+fn named(node: &mut Node, name: &str) {
+    node.wait(|event| match event {
+        VolumeEvent::Warning(text) => text.contains(name).then_some(()),
+        _ => None,
+    });
+}
+
+#[test]
+fn what_was_open_before_is_found_when_it_is_written_to_and_compared() {
+    need::root();
+    let mut pair = watchful();
+    for node in [&pair.source, &pair.target] {
+        write_synced(&node.path("log"), b"same\n");
+    }
+    let mut shells = [Shell::start("sh", &[]), Shell::start("sh", &[])];
+    for (shell, node) in shells.iter_mut().zip([&pair.source, &pair.target]) {
+        shell.keep(&format!("cd {} && exec 5>>log", node.dir.display()));
+    }
+    let [here, there] = &mut shells;
+    pair.source.boot();
+    pair.serve();
+    pair.admit(false);
+    pair.follow();
+    named(&mut pair.target, &format!("sh (pid {})", there.child.id()));
+    pair.in_sync();
+    there.keep("echo spoilt >&5");
+    let error = pair.target.wait(|event| match event {
+        VolumeEvent::Failed { error } => Some(error.clone()),
+        _ => None,
+    });
+    assert!(error.contains(&format!("sh (pid {})", there.child.id())), "{error}");
+    assert!(error.contains(&pair.target.path("log").display().to_string()), "{error}");
+    pair.source.wait_lost();
+    pair.standalone();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    assert_eq!(fs::read(pair.target.path("log")).expect("there"), b"same\n");
+    // On the source, whatever is written anew from there too.
+    here.keep("echo right >&5; mkdir new; echo x >new/file");
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains(&format!("sh (pid {})", here.child.id())), "{reason}");
+    pair.standalone();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    assert_eq!(fs::read(pair.target.path("log")).expect("there"), b"same\nright\n");
+    assert_eq!(fs::read(pair.target.path("new/file")).expect("there"), b"x\n");
+    // Their ends count as writes, so they come last.
+    pair.assert_equal_at_the_end();
+    drop(shells);
+}
+
+/// Lets the source's copy be compared after another process has changed it.
+fn resync_after_loss(pair: &mut Pair) {
+    pair.source.wait_lost();
+    pair.standalone();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+}
+
+#[test]
+fn changes_of_names_and_attributes_past_the_mount_are_replicated_and_seen_by_the_application() {
+    need::root();
+    let mut pair = watchful();
+    fs::create_dir(pair.source.path("old")).expect("mkdir");
+    for name in ["old/open", "mode", "gone", "text"] {
+        write_synced(&pair.source.path(name), b"same\n");
+    }
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {}", pair.source.dir.display()));
+    begin(&mut pair);
+    let open = File::options().append(true).open(pair.source.path("old/open")).expect("open");
+    let read = |pair: &Pair, name| fs::read(pair.source.path(name)).ok();
+    assert!(["gone", "text"].iter().all(|name| read(&pair, name).is_some()));
+    assert_eq!(read(&pair, "link"), None);
+    for change in
+        ["mv old new", "chmod 600 mode", "rm gone", "ln -s mode link", "echo longer >text"]
+    {
+        shell.keep(change);
+        resync_after_loss(&mut pair);
+    }
+    until("the new content in the mount", || {
+        let seen = ["text", "link", "gone"].map(|name| read(&pair, name));
+        seen == [Some(b"longer\n".to_vec()), Some(b"same\n".to_vec()), None]
+    });
+    (&open).write_all(b"more\n").and_then(|()| open.sync_all()).expect("it is still served");
+    drop(open);
+    until("the write under the new name", || {
+        fs::read(pair.target.path("new/open")).is_ok_and(|found| found == b"same\nmore\n")
+    });
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn a_file_that_another_process_can_map_is_watched_before_it_is_mapped() {
+    need::root();
+    let mut pair = watchful();
+    write_synced(&pair.source.path("f"), b"old");
+    // This process counts as the daemon, so only the file's time can tell of its change.
+    let file = File::options().read(true).write(true).open(pair.source.path("f")).expect("open");
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("exec 5<>{}", pair.source.path("f").display()));
+    begin(&mut pair);
+    (&file).write_all(b"new").expect("write");
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new");
+}
+
+#[test]
+fn what_is_written_after_the_secondarys_directory_was_unmounted_is_quarantined() {
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    write_synced(&pair.source.path("f"), b"right");
+    until("the file", || fs::read(pair.target.path("f")).is_ok_and(|found| found == b"right"));
+    crate::fuse::unmount(&pair.target.dir).expect("unmount");
+    fs::write(pair.target.path("f"), b"other").expect("nothing covers it");
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"right");
+    let folders = fs::read_dir(pair.target.path(".havre/diverged")).expect("a quarantine");
+    let kept: Vec<_> = folders.flatten().flat_map(|it| fs::read(it.path().join("f"))).collect();
+    assert_eq!(kept, [b"other"]);
+}
+
+#[test]
+fn a_primary_whose_mount_is_made_read_only_fails() {
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    let flags = rustix::mount::MountFlags::BIND | rustix::mount::MountFlags::RDONLY;
+    rustix::mount::mount_remount(&pair.source.dir, flags, c"").expect("remount");
+    pair.source.wait(|event| {
+        matches!(event, VolumeEvent::Failed { error } if error.contains("read-only")).then_some(())
+    });
+}
+
+#[test]
+fn a_hard_link_between_two_replicated_directories_is_named_and_never_in_sync() {
+    need::root();
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    let others = [(); 2].map(|()| tempdir().expect("tempdir"));
+    for (node, other) in [&mut pair.source, &mut pair.target].into_iter().zip(&others) {
+        let config = ReplicatedConfig { dir: other.path().into(), ..ReplicatedConfig::default() };
+        node.settings.rfs.directories.push(config);
+    }
+    write_synced(&pair.source.path("f"), b"both");
+    fs::hard_link(pair.source.path("f"), others[0].path().join("g")).expect("link");
+    pair.source.boot();
+    pair.serve();
+    pair.admit(true);
+    pair.follow();
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains("hard links between two replicated directories"), "{reason}");
+    pair.target.wait(|event| format!("{event:?}").contains("hard links between").then_some(()));
+    drop(pair);
+}
+
+/// Gives the source a directory with the file `f`, which is the only entry of its parent.
+fn with_parent(pair: &mut Pair, parent: &Path) {
+    pair.source.dir = parent.join("data");
+    fs::create_dir_all(&pair.source.dir).expect("mkdir");
+    pair.source.settings.rfs.directories[0].dir = pair.source.dir.clone();
+    write_synced(&pair.source.path("f"), b"old\n");
+}
+
+#[test]
+fn a_write_through_a_later_bind_mount_of_the_parent_is_compared_also_after_a_lazy_unmount() {
+    need::root();
+    let mut pair = watchful();
+    let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
+    with_parent(&mut pair, parent.path());
+    begin(&mut pair);
+    assert_eq!(fs::read(pair.source.path("f")).expect("read"), b"old\n");
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep("true");
+    rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
+    shell.keep(&format!("cd {}/data && echo new >f", view.path().display()));
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
+    // The next role leaves the mount alone too.
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.generation += 1;
+    begin(&mut pair);
+    assert!(!crate::fuse::mounts_at(&view.path().join("data")).is_ok_and(|it| !it.is_empty()));
+    crate::fuse::unmount(view.path()).expect("unmount");
+    shell.keep("echo last >f");
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"last\n");
+    until("the new content", || fs::read(pair.source.path("f")).is_ok_and(|it| it == b"last\n"));
+}
+
+#[test]
+fn a_mount_that_was_unmounted_lazily_before_the_start_is_watched() {
+    need::root();
+    let uses = [
+        ("cd VIEW/data", "echo new >f"),
+        ("cd VIEW", "echo new >data/f"),
+        ("exec 5>VIEW/data/f", "echo new >&5"),
+    ];
+    for (hold, write) in uses {
+        let mut pair = watchful();
+        let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
+        with_parent(&mut pair, parent.path());
+        rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
+        let mut shell = Shell::start("sh", &[]);
+        shell.keep(&hold.replace("VIEW", &view.path().display().to_string()));
+        crate::fuse::unmount(view.path()).expect("unmount");
+        begin(&mut pair);
+        shell.keep(write);
+        resync_after_loss(&mut pair);
+        assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n", "{hold}");
+    }
+}
+
+#[test]
+fn a_write_through_a_hard_link_outside_the_directory_is_compared() {
+    need::root();
+    let mut pair = watchful();
+    let parent = tempdir().expect("tempdir");
+    with_parent(&mut pair, parent.path());
+    let outside = parent.path().join("outside");
+    fs::hard_link(pair.source.path("f"), &outside).expect("link");
+    begin(&mut pair);
+    let mut shell = Shell::start("sh", &[]);
+    for (name, text) in [("f", "new"), ("renamed", "last")] {
+        fs::rename(pair.source.path("f"), pair.source.path(name)).expect("rename");
+        // This process counts as the daemon, which writes there if the link is in another module.
+        match name {
+            "f" => shell.keep(&format!("echo {text} >{}", outside.display())),
+            _ => fs::write(&outside, text).expect("write"),
+        }
+        resync_after_loss(&mut pair);
+        assert_eq!(fs::read_to_string(pair.target.path(name)).expect("there").trim(), text);
+    }
+}
+
+#[test]
+fn a_later_mapping_through_a_detached_mount_or_an_outside_link_is_found() {
+    need::root();
+    for is_linked in [false, true] {
+        let mut pair = watchful();
+        let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
+        with_parent(&mut pair, parent.path());
+        let mut shell = Shell::start("sh", &[]);
+        if is_linked {
+            shell.keep(&format!("cd {} && ln data/f f", parent.path().display()));
+        } else {
+            rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
+            shell.keep(&format!("cd {}/data", view.path().display()));
+            crate::fuse::unmount(view.path()).expect("unmount");
+        }
+        begin(&mut pair);
+        // What is open for reading and writing can be mapped at any time.
+        shell.keep("exec 5<>f");
+        pair.source.wait_lost();
+    }
+}
+
+#[test]
+fn a_change_of_the_link_count_from_outside_is_no_change_of_the_file() {
+    need::root();
+    let mut pair = watchful();
+    let parent = tempdir().expect("tempdir");
+    with_parent(&mut pair, parent.path());
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {} && >data/g && ln data/f data/g .", parent.path().display()));
+    begin(&mut pair);
+    shell.keep("ln f more && rm f && chmod 600 g");
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains("data/g") && !reason.contains("data/f"), "{reason}");
+}
+
+#[test]
+fn an_outside_link_is_watched_if_its_file_was_excluded_or_the_link_is_made_later() {
+    need::root();
+    for is_later in [false, true] {
+        let mut pair = watchful();
+        let parent = tempdir().expect("tempdir");
+        with_parent(&mut pair, parent.path());
+        let mut shell = Shell::start("sh", &[]);
+        shell.keep(&format!("cd {}/data", parent.path().display()));
+        shell.keep(if is_later { "true" } else { "mv f f.tmp && ln f.tmp ../out && cd .." });
+        begin(&mut pair);
+        if is_later {
+            shell.keep("ln f ../out && cd ..");
+        } else {
+            fs::rename(pair.source.path("f.tmp"), pair.source.path("f")).expect("rename");
+        }
+        resync_after_loss(&mut pair);
+        shell.keep("echo new >out");
+        resync_after_loss(&mut pair);
+        assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
+    }
+}
+
+#[test]
+fn a_hard_link_between_two_modules_is_named_until_it_is_replaced() {
+    need::root();
+    let [mut pair, mut other] = [(); 2].map(|()| watchful());
+    write_synced(&pair.source.path("f"), b"both");
+    fs::hard_link(pair.source.path("f"), other.source.path("g")).expect("link");
+    begin(&mut pair);
+    other.source.boot();
+    other.serve();
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains("/g are hard links between two modules"), "{reason}");
+    fs::remove_file(other.source.path("g")).expect("unlink");
+    pair.standalone();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+}
+
+/// Runs a test on a directory of a file system that `mount` mounts at `$m`, below `$t`.
+fn on_file_system(mount: &str, test: impl FnOnce(&mut Pair, &mut Shell)) {
+    let (mut pair, top) = (watchful(), tempdir().expect("tempdir"));
+    let (mut shell, at) = (Shell::start("sh", &[]), top.path().join("m"));
+    shell.keep(&format!("t={}; m=$t/m; mkdir $m && {mount}", top.path().display()));
+    with_parent(&mut pair, &at);
+    shell.keep("cd $m/data");
+    let tested = catch_unwind(AssertUnwindSafe(|| test(&mut pair, &mut shell)));
+    drop((shell, pair));
+    crate::fuse::unmount(&at).expect("unmount");
+    tested.unwrap_or_else(|panic| resume_unwind(panic));
+}
+
+#[test]
+fn a_rename_past_the_mount_is_noticed_in_a_btrfs_subvolume() {
+    need::root();
+    need::programs(&["mkfs.btrfs"]);
+    let mount = "truncate -s 512M $t/disk && mkfs.btrfs -q $t/disk >&2 && mount $t/disk $m && \
+        btrfs subvolume create $m/data >&2";
+    on_file_system(mount, |pair, shell| {
+        begin(pair);
+        shell.keep("mv f g");
+        resync_after_loss(pair);
+        assert!(pair.target.path("g").exists() && !pair.target.path("f").exists());
+    });
+}
+
+#[test]
+fn no_secondary_is_admitted_while_another_process_can_write_unseen() {
+    need::root();
+    let mount = "mkdir $t/l $t/u $t/w && \
+        mount -t overlay o -o lowerdir=$t/l,upperdir=$t/u,workdir=$t/w $m";
+    on_file_system(mount, |pair, shell| {
+        pair.source.boot();
+        pair.serve();
+        pair.source.wait(|event| match event {
+            VolumeEvent::Trouble { reason } => reason.contains("does not report").then_some(()),
+            _ => None,
+        });
+        shell.keep("mv f g; cd /");
+        pair.admit(false);
+        pair.follow();
+        pair.in_sync();
+        assert!(pair.target.path("g").exists());
+    });
+}

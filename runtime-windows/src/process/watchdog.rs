@@ -1,0 +1,88 @@
+//! What the guard ([`havre_runtime::system::watchdog`]) ends on Windows: addresses, processes, services,
+//! disks. It writes to the event log.
+
+use std::{
+    ffi::OsString,
+    io,
+    path::{Path, PathBuf},
+    thread,
+};
+
+use havre_core::time::Instant;
+use havre_runtime::{
+    events::trace::{self, TraceFormat},
+    packages::InstalledModule,
+    system::{
+        script::ScriptPlace,
+        vip::{AddressSet, VipSettings, virtual_addresses},
+        watchdog::{self, WatchdogModule},
+    },
+};
+use tracing::warn;
+
+use crate::{
+    daemon::{clock, event_log},
+    network::{IpHelper, vip::ModuleAddresses},
+    process::{self, job::Job, manager},
+    storage::disk,
+};
+
+pub(crate) fn run(arguments: &[OsString]) -> anyhow::Result<()> {
+    event_log::capture()?;
+    trace::start(TraceFormat::Text);
+    // The daemon takes a line other than "ready" for the reason why it has no guard.
+    watchdog::run::<WindowsFence>(arguments).inspect_err(|error| println!("{error:#}"))?;
+    event_log::flush();
+    Ok(())
+}
+
+struct WindowsFence {
+    state_dir: PathBuf,
+    module: InstalledModule,
+    /// Open from the start, which keeps its name for the next daemon.
+    job: Option<Job>,
+}
+
+impl WatchdogModule for WindowsFence {
+    const CLOCK: fn() -> Instant = clock::now;
+
+    fn raise_thread() {
+        process::raise_thread();
+    }
+
+    fn of(state_dir: &Path, module: InstalledModule) -> io::Result<Self> {
+        let job = ScriptPlace::of(state_dir, &module).map(|place| Job::of_module(&place.user_var));
+        Ok(Self { state_dir: state_dir.to_owned(), module, job: job.transpose()? })
+    }
+
+    fn remove_addresses(&self) {
+        let config = &self.module.config;
+        let addresses = ModuleAddresses::start(IpHelper, VipSettings::of(config), || false);
+        for error in virtual_addresses(config).filter_map(|addr| addresses.remove(addr).err()) {
+            warn!(error, "a virtual address could not be removed");
+        }
+    }
+
+    fn end(&self) {
+        // Nothing waits for another here: a process that waits for the disk of a silent daemon
+        // dies only when the disk is gone, and the service manager may be slow.
+        if let Some(Err(error)) = self.job.as_ref().map(Job::terminate) {
+            warn!(%error, "the application could not be killed");
+        }
+        let services = watchdog::services_of(&self.module.config);
+        thread::scope(|threads| {
+            for service in &services {
+                let kill = move || {
+                    process::raise_thread();
+                    if let Err(error) = manager::kill(service) {
+                        warn!(service, %error, "a service may still run");
+                    }
+                };
+                if thread::Builder::new().spawn_scoped(threads, kill).is_err() {
+                    kill();
+                }
+            }
+            disk::fence(&self.state_dir, &self.module);
+        });
+    }
+}

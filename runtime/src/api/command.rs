@@ -1,0 +1,77 @@
+//! Orders to modules in the words of the interface: `.../modules/NAME/ORDER?full=&force=&by=`.
+
+use havre_core::effect::ModuleCommand;
+
+/// The order's word: in paths, on the command line and in the command log.
+pub const fn word_of(command: ModuleCommand) -> &'static str {
+    match command {
+        ModuleCommand::Start => "start",
+        ModuleCommand::Prim { .. } => "prim",
+        ModuleCommand::Second { .. } => "second",
+        ModuleCommand::Stop => "stop",
+        ModuleCommand::Shutdown => "shutdown",
+        ModuleCommand::ForceStop => "forcestop",
+        ModuleCommand::Restart => "restart",
+        ModuleCommand::StopStart => "stopstart",
+        ModuleCommand::Swap => "swap",
+        ModuleCommand::Drain { stop: false } => "drain",
+        ModuleCommand::Drain { stop: true } => "drainstop",
+        ModuleCommand::Undrain => "undrain",
+    }
+}
+
+/// The flags `full` and `force` of an order.
+pub const fn flags_of(command: ModuleCommand) -> (bool, bool) {
+    match command {
+        ModuleCommand::Prim { full_resync, force } => (full_resync, force),
+        ModuleCommand::Second { full_resync } => (full_resync, false),
+        _ => (false, false),
+    }
+}
+
+/// The order that a word and its flags mean; flags that it does not have are ignored.
+pub fn command_named(word: &str, full_resync: bool, force: bool) -> Option<ModuleCommand> {
+    Some(match word {
+        "start" => ModuleCommand::Start,
+        "prim" => ModuleCommand::Prim { full_resync, force },
+        "second" => ModuleCommand::Second { full_resync },
+        "stop" => ModuleCommand::Stop,
+        "shutdown" => ModuleCommand::Shutdown,
+        "forcestop" => ModuleCommand::ForceStop,
+        "restart" => ModuleCommand::Restart,
+        "stopstart" => ModuleCommand::StopStart,
+        "swap" => ModuleCommand::Swap,
+        "drain" => ModuleCommand::Drain { stop: false },
+        "drainstop" => ModuleCommand::Drain { stop: true },
+        "undrain" => ModuleCommand::Undrain,
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_and_flags_of_an_order_name_it_again() {
+        for command in [
+            ModuleCommand::Start,
+            ModuleCommand::Prim { full_resync: true, force: false },
+            ModuleCommand::Prim { full_resync: false, force: true },
+            ModuleCommand::Second { full_resync: true },
+            ModuleCommand::Stop,
+            ModuleCommand::Shutdown,
+            ModuleCommand::ForceStop,
+            ModuleCommand::Restart,
+            ModuleCommand::StopStart,
+            ModuleCommand::Swap,
+            ModuleCommand::Drain { stop: false },
+            ModuleCommand::Drain { stop: true },
+            ModuleCommand::Undrain,
+        ] {
+            let (full, force) = flags_of(command);
+            assert_eq!(command_named(word_of(command), full, force), Some(command));
+        }
+        assert_eq!(command_named("dance", false, false), None);
+    }
+}
