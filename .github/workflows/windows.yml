@@ -1,4 +1,4 @@
-# What only a real Windows can show: docs/user/windows/selftest.md.
+# Tests that need a real Windows: see docs/user/windows/selftest.md.
 name: windows
 on: [push, pull_request, workflow_dispatch]
 permissions:
@@ -9,7 +9,7 @@ jobs:
     runs-on: windows-2025
     timeout-minutes: 90
     steps:
-      - name: Keep the links between modules, and the ends of lines
+      - name: Preserve symbolic links and line endings
         run: |
           git config --global core.symlinks true
           git config --global core.autocrlf false
@@ -64,7 +64,7 @@ jobs:
           Add-Content $env:GITHUB_PATH "$env:ProgramFiles\Havre"
       - name: Self-test
         run: havre selftest --dir $env:RUNNER_TEMP --beyond-memory | Tee-Object selftest.txt
-      - name: SQL Server LocalDB keeps its rows through a takeover and a swap
+      - name: SQL Server LocalDB keeps its rows through a failover and a switchover
         if: ${{ !cancelled() && steps.install.outcome == 'success' }}
         run: runtime-windows/tests/hosted/localdb.ps1 -Root C:\pair
       - name: Remove

@@ -1,7 +1,7 @@
-# The values that every example takes. Each cloud's folder has a link to this file.
+# The variables that all examples share. Each cloud's folder has a symbolic link to this file.
 
 variable "name" {
-  description = "Begins the name of everything that is made: lower-case letters, digits and hyphens."
+  description = "The prefix of all resource names: lower-case letters, digits and hyphens."
   type        = string
   default     = "havre"
 }
@@ -17,7 +17,7 @@ variable "zones" {
 }
 
 variable "module_name" {
-  description = "The Havre module whose health the load balancer asks for."
+  description = "The Havre module whose health the load balancer checks."
   type        = string
 }
 
@@ -27,23 +27,23 @@ variable "service_port" {
 }
 
 variable "administrators" {
-  description = "The range from which SSH and the console may be reached, such as 203.0.113.7/32."
+  description = "The CIDR range from which SSH and the console may be reached, such as 203.0.113.7/32."
   type        = string
 }
 
 variable "ssh_public_key" {
-  description = "One line as in authorized_keys."
+  description = "The SSH public key, in the format of authorized_keys."
   type        = string
 }
 
 variable "network" {
-  description = "The range of the new network."
+  description = "The CIDR range of the new network."
   type        = string
   default     = "10.80.0.0/24"
 }
 
 variable "clients" {
-  description = "The range from which the application may be reached."
+  description = "The CIDR range from which the application may be reached."
   type        = string
   default     = "10.0.0.0/8"
 }

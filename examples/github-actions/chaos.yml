@@ -1,5 +1,5 @@
-# Chaos test of a module at every push. Copy it to .github/workflows/ of the module's repository,
-# and set the repository variable HAVRE_DEB to the address of your Havre package.
+# Runs a chaos test of a module at every push. Copy this file to .github/workflows/ in the module's
+# repository, and set the repository variable HAVRE_DEB to the URL of your Havre package.
 name: chaos
 on: [push, pull_request]
 permissions:
@@ -20,7 +20,8 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y "$RUNNER_TEMP/havre.deb"
 
-      # The laboratory's servers boot from the runner's files. Put your application here.
+      # Install your application here, because the laboratory's servers boot from the runner's
+      # files.
       - name: Install the application
         run: |
           sudo apt-get install -y redis-server

@@ -1,11 +1,11 @@
 # shellcheck shell=sh
-# Functions that all scripts of a module need; read by them with ".".
+# Functions that all scripts of a module need. The scripts source this file.
 
 PATH=$PATH:/usr/sbin:/sbin
-# Seconds the service manager or the application may take to answer a question.
+# How long the service manager or the application may take to respond, in seconds.
 ANSWER_LIMIT_S=${ANSWER_LIMIT_S:-10}
 
-# Havre's log puts the script's name before each line.
+# Prints a message. Havre's log prefixes each line with the script's name.
 say() {
     printf '%s\n' "$*"
 }
@@ -15,15 +15,15 @@ fail() {
     exit 1
 }
 
-# Runs a program that asks something; the status is 124 if it takes too long. Some clients outlive
-# SIGTERM while they wait.
+# Runs a command for at most ANSWER_LIMIT_S, and returns 124 on a timeout. SIGKILL follows SIGTERM,
+# because some clients ignore SIGTERM while they wait.
 in_time() {
     timeout -k 1 "$ANSWER_LIMIT_S" "$@"
     set -- $?
     return $(($1 == 137 ? 124 : $1))
 }
 
-# Prints the items of a list with commas, one a line.
+# Prints the items of a comma-separated list, one per line.
 items_of() {
     printf '%s\n' "$1" | tr ',' '\n' | sed 's/^[[:space:]]*//; s/[[:space:]]*$//; /^$/d'
 }
@@ -36,18 +36,20 @@ first_program() {
     return 1
 }
 
-# Prints the first version in the input, cut to $1 parts: 10.11 of "Ver 10.11.6-MariaDB" for 2.
+# Prints the first $1 components of the first version number in the input. For example, `version_in
+# 2` prints 10.11 for "Ver 10.11.6-MariaDB".
 version_in() {
     grep -aoE '[0-9]+(\.[0-9]+)+' | head -n 1 | cut -d . -f "1-$1"
 }
 
-# Whether version $1 is older than version $2.
+# Succeeds if version $1 is older than version $2.
 is_older() {
     [ "$1" != "$2" ] && printf '%s\n' "$1" "$2" | sort -C -V
 }
 
-# Whether a web server at the address $1 and port $2 answers at all. It answers `OPTIONS *` by
-# itself, without the site's programs. curl's 7 and 28 mean no connection and no answer in time.
+# Succeeds if the web server at address $1 and port $2 sends any response. The server handles
+# `OPTIONS *` without running the site's code. curl exits with 7 if it cannot connect, and with 28
+# on a timeout.
 web_server_answers() {
     case $1 in *:*) set -- "[$1]" "$2" ;; esac
     curl -q -gsS -o /dev/null --noproxy '*' -m "$ANSWER_LIMIT_S" -A havre-checker \
@@ -65,7 +67,7 @@ wait_until() (
     done
 )
 
-# The time of day may be set while a script waits.
+# Prints the uptime. Timeouts use the uptime, because the clock may be set while a script waits.
 seconds_since_boot() {
     IFS=. read -r seconds _ </proc/uptime
     echo "$seconds"

@@ -1,9 +1,10 @@
 # shellcheck shell=sh
-# Functions for a module's confcheck; read by it with ".". They change nothing.
+# Functions for a module's confcheck script, which sources this file. They change nothing.
 #
-# A confcheck tells what it finds (`found`, `warn`), what must be equal on all nodes (`same`) and
-# what would go wrong (`refuse`, `require_*`), and ends with `conclude`. Refusals are kept in a
-# variable until then, so those in a subshell or a pipeline are lost: loop with `for_each`.
+# A confcheck reports findings (`found`, `warn`), values that must be equal on all nodes (`same`)
+# and errors (`refuse`, `require_*`). It ends by calling `conclude`. Errors are collected in a
+# variable until then, so errors raised in a subshell or a pipeline are lost. Use `for_each` for
+# loops to avoid that.
 . "${0%/*}/services.sh"
 
 NEWLINE='
@@ -18,18 +19,20 @@ warn() {
     printf 'warning: %s\n' "$*"
 }
 
-# Havre refuses the configuration if the nodes have different values $2 for $1.
+# Reports the value $2 under the name $1. Havre refuses the configuration if the nodes report
+# different values.
 same() {
     printf 'same: %s = %s\n' "$1" "$2"
 }
 
-# The words say what is wrong and how to repair it. The check goes on, so that all is told at once.
+# Records an error. The arguments describe the problem and its remedy. The check continues, so that
+# all errors are reported in one run.
 refuse() {
     refusals="${refusals}error: $*$NEWLINE"
 }
 
-# Refuses the setting $1, with which the application confirms what it has not yet written, unless
-# the administrator accepts that. $2...: the remedy.
+# Refuses a setting with which the application acknowledges writes before they are on disk. Only
+# warns if ACCEPT_LOSS is yes. $1 describes the setting, and $2... is the remedy.
 refuse_loss() {
     risk=$1
     shift
@@ -40,14 +43,15 @@ refuse_loss() {
     fi
 }
 
-# Refusals come last: of a script that fails, Havre shows the last lines.
+# Prints the recorded errors and exits. The errors come last, because Havre shows only the last
+# lines of a failed script.
 conclude() {
     [ -n "$refusals" ] || exit 0
     printf '%s' "$refusals"
     exit 1
 }
 
-# Refuses where nothing further can be checked.
+# Records an error and exits. Use it when no further check is possible.
 give_up() {
     refuse "$@"
     conclude
@@ -62,8 +66,8 @@ $2
 END
 }
 
-# Prints the line of the input that is most like $1, if any is: few typing errors away
-# (Levenshtein's distance), or with $1 as its beginning.
+# Prints the input line that is most similar to $1, if there is one. A line is similar if it differs
+# by a few typing errors (Levenshtein distance), or if it starts with $1.
 most_like() {
     WORD=$1 awk '
         function least(a, b) { return a < b ? a : b }
@@ -83,7 +87,7 @@ most_like() {
         END { if (like != "") print like }'
 }
 
-# Refuses a service that cannot be started here, and fails then.
+# Records an error and fails if the service $1 cannot be started on this node.
 require_service() {
     if ! with_systemd; then
         [ -x "/etc/init.d/$1" ] || warn "systemd does not run, and there is no /etc/init.d/$1"
@@ -113,7 +117,7 @@ require_not_at_boot() {
     done
 }
 
-# All of SERVICES must exist, and be left to the module.
+# Requires that all SERVICES exist, and that none of them starts at boot.
 require_services() {
     [ -n "$(in_order)" ] || give_up "SERVICES is empty: set the macro SERVICES in userconfig.xml"
     for_each require_module_service "$(in_order)"
@@ -125,7 +129,8 @@ require_module_service() {
     require_not_at_boot "$1"
 }
 
-# Prints the attribute $2 of each element $1 of the configuration that is checked, macros expanded.
+# Prints the attribute $2 of each element $1 in the configuration being checked. Macros are
+# expanded.
 configured() {
     tr -d '\000' <"${SAFEUSERCONF:-${0%/*}/../conf}/userconfig.xml" |
         awk -v element="$1" -v wanted="$2" -v q="'" '
@@ -152,7 +157,8 @@ replicated_directories() {
     configured replicated dir
 }
 
-# Whether the path $1, links followed, is in a replicated directory. It need not exist.
+# Succeeds if the path $1 is in a replicated directory, after resolving symbolic links. The path
+# need not exist.
 is_replicated() (
     path=$(realpath -m -- "$1")
     replicated_directories | {
@@ -163,7 +169,8 @@ is_replicated() (
     }
 )
 
-# Refuses the path $2, which is $1, if the other node would not get it. $3: a better remedy.
+# Refuses the path $2 if it is not replicated. $1 describes the path in the message. The optional $3
+# replaces the default remedy.
 require_replicated() {
     is_replicated "$2" && return
     outside=$(realpath -m -- "$2")
@@ -171,7 +178,8 @@ require_replicated() {
         head -n 1), or add a <replicated dir=\"...\"/> for it to userconfig.xml}"
 }
 
-# Refuses links in the directory $1, up to $2 levels deep, that lead out of what is replicated.
+# Refuses symbolic links whose targets are not replicated. Searches the directory $1, up to $2
+# levels deep.
 require_links_replicated() {
     for_each require_link "$(timeout 10 find -H "$1" -maxdepth "$2" -type l 2>/dev/null)"
 }
@@ -180,7 +188,7 @@ require_link() {
     require_replicated "the target of the link $1" "$1"
 }
 
-# Tells size and free room of each replicated directory.
+# Reports the size and the free space of each replicated directory.
 tell_sizes() {
     for_each tell_size "$(replicated_directories)"
 }
@@ -192,14 +200,15 @@ tell_size() {
     fi
     [ "$(stat -f -c %T -- "$1")" != overlayfs ] ||
         warn "$1 is on an overlay, where the module may not start: mount a file system there"
-    # Counting millions of files would take longer than a confcheck may.
+    # Limit the time, because adding up millions of files would exceed the timeout of a confcheck.
     size=$(timeout 3 du -sh -- "$1/" 2>/dev/null | cut -f 1)
     free_mib=$(df -Pm -- "$1" | awk 'NR == 2 { print $4 }')
     found "$1: ${size:-many files}, $(df -Ph -- "$1" | awk 'NR == 2 { print $4 }') free"
     [ "${free_mib:-0}" -ge 100 ] || warn "the disk of $1 is nearly full: make room"
 }
 
-# Files are replicated with the numbers of their owner, so the user $1 needs the same everywhere.
+# Requires that the user $1 has the same uid and gid on all nodes, because file ownership is
+# replicated numerically.
 same_user() {
     if id -- "$1" >/dev/null 2>&1; then
         same "uid:gid of the user $1 (usermod -u and groupmod -g change them)" \
@@ -209,7 +218,7 @@ same_user() {
     fi
 }
 
-# The same for the owner of the directory $1.
+# Calls same_user for the owner of the directory $1.
 same_owner() {
     owner=$(stat -L -c %U -- "$1" 2>/dev/null) || return 0
     case $owner in root | UNKNOWN) ;; *) same_user "$owner" ;; esac

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# Functions for scripts that run services; read by them with ".".
-# SERVICES: names of services in the order of their start, separated by commas. A caller that gives
-# -Services "a, b" means only these: so does Havre for a <proc> with restart_services.
+# Functions for scripts that manage services. The scripts source this file.
+# SERVICES is the comma-separated list of services, in start order. The arguments -Services "a, b"
+# override that list. Havre passes these arguments for a <proc> with restart_services.
 . "${0%/*}/common.sh"
 
 before=
@@ -12,11 +12,11 @@ done
 
 # Seconds a service may take to become active.
 START_LIMIT_S=${START_LIMIT_S:-60}
-# Seconds a service may take to stop; the module's own limit (nicestoptimeout) should be longer.
+# Seconds a service may take to stop. Keep it below the module's nicestoptimeout.
 STOP_LIMIT_S=${STOP_LIMIT_S:-270}
-# Seconds for the stop of an application that has not answered the checker; then it is killed.
+# Seconds an unresponsive application may take to stop before it is killed.
 HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
-# Exists while the application does not answer the checker.
+# This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
 
@@ -41,14 +41,15 @@ unit_property() {
     asked show --property="$1" --value -- "$2" 2>/dev/null
 }
 
-# Prints the command that the unit $1 runs, as its file has it.
+# Prints the ExecStart command of the unit $1, as written in the unit file.
 unit_command() {
     unit_property ExecStart "$1" | sed -n '1s/.* argv\[\]=\([^;]*\) ;.*/\1/p'
 }
 
-# Distributions have different names $1... for a service. SERVICES lists them all, because Havre
-# kills what it names when a node loses its right to run. This takes those of them out of SERVICES
-# that are not installed here, or are second names of a service before them.
+# Removes unused alternative names from SERVICES. The arguments are the names that different
+# distributions give to one service. SERVICES lists all of them, because Havre kills the services in
+# SERVICES when a node loses its lease. An alternative name is removed if it is not installed. Any
+# name is removed if it is an alias of an earlier entry.
 keep_installed() {
     with_systemd || return 0
     # shellcheck disable=SC2046 # a list of units
@@ -59,7 +60,7 @@ keep_installed() {
         { printf "%s%s", kept++ ? "," : "", names[NR] }')
 }
 
-# Prints the sockets, timers and paths that start the service when something happens.
+# Prints the socket, timer and path units that can activate the service $1.
 triggers() {
     unit_property TriggeredBy "$1"
 }
@@ -72,12 +73,13 @@ service_start() {
     for trigger in $(triggers "$1"); do
         [ "$(asked is-enabled "$trigger" 2>/dev/null)" != enabled ] || systemctl start "$trigger"
     done
-    # After several crashes systemd refuses further starts; Havre has its own guard against loops.
+    # systemd refuses to start a unit after several crashes. Reset that count, because Havre has its
+    # own restart limit.
     asked reset-failed "$1" 2>/dev/null
     systemctl start "$1"
 }
 
-# Whatever the state: this also takes back a start that waits for its turn, or that follows a crash.
+# Stops the service $1 in any state. This also cancels a queued start, or a restart after a crash.
 service_stop() {
     if ! with_systemd; then
         service "$1" stop
@@ -92,14 +94,14 @@ service_kill() {
         service "$1" stop
         return
     fi
-    # Told to stop first, so that it is not started again.
+    # Request a stop first, so that systemd does not restart the service after the kill.
     # shellcheck disable=SC2046 # a list of units
     asked --no-block stop $(triggers "$1") "$1"
     asked kill --signal=SIGKILL "$1" 2>/dev/null
     wait_until "$ANSWER_LIMIT_S" service_is_gone "$1"
 }
 
-# Prints the state of a service in systemd's words, or why nobody knows it.
+# Prints the systemd state of the service $1, or the reason why the state is unknown.
 service_state() {
     if with_systemd; then
         said=$(asked is-active "$1" 2>&1)
@@ -118,15 +120,15 @@ service_is_active() {
     case $(service_state "$1") in active | reloading | refreshing) ;; *) return 1 ;; esac
 }
 
-# A service that is about to start or to stop is not gone.
+# Succeeds if the service $1 is stopped. Fails if it is still starting or stopping.
 service_is_gone() {
     case $(service_state "$1") in inactive | failed) ;; *) return 1 ;; esac
 }
 
-# Whether the machine starts the service by itself, too.
+# Succeeds if the service $1 starts at boot.
 starts_at_boot() {
     with_systemd || return 1
-    # Of the unit itself: the name may be another one for it.
+    # Read the property of the unit itself, because $1 may be an alias.
     case $(unit_property UnitFileState "$1") in
         enabled | enabled-runtime) ;;
         # An init script has this state whether it is enabled or not.
@@ -135,15 +137,15 @@ starts_at_boot() {
     esac
 }
 
-# A module that knows its application replaces the next two in its application.sh.
+# A module for a specific application overrides the next two functions in its application.sh.
 
-# Runs before the services start, when address and data are here; may `fail`.
+# Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {
     :
 }
 
-# Asks the application something; fails and prints why if it gives no answer. An error is an answer.
-# CHECK is the administrator's command for that.
+# Probes the application. If it does not respond, prints the reason and fails. An error reply counts
+# as a response. By default, the probe is the administrator's command in CHECK.
 application_answers() {
     [ -z "${CHECK:-}" ] || in_time sh -c "$CHECK"
 }

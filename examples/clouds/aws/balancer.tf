@@ -1,4 +1,4 @@
-# A Network Load Balancer that sends clients to the nodes on which the module serves.
+# A Network Load Balancer that sends clients to the nodes that pass Havre's health check.
 
 resource "aws_lb" "service" {
   name               = var.name
@@ -7,7 +7,7 @@ resource "aws_lb" "service" {
   subnets            = [for name in keys(module.cluster.nodes) : aws_subnet.zone[name].id]
   security_groups    = [aws_security_group.balancer.id]
 
-  # The balancer's address in the secondary's zone must lead to the primary too.
+  # Clients that use the balancer's address in the secondary's zone must also reach the primary.
   enable_cross_zone_load_balancing = true
 }
 
@@ -28,7 +28,7 @@ resource "aws_lb_target_group" "nodes" {
     unhealthy_threshold = 2
   }
 
-  # A node without power cannot end its connections itself.
+  # The balancer closes the connections to a failed node, because a node without power cannot.
   target_health_state {
     enable_unhealthy_connection_termination = true
   }

@@ -1,4 +1,4 @@
-# A subnet in each zone, and who may reach the machines.
+# A subnet in each zone, and the firewall rules of the machines.
 
 resource "aws_vpc" "cluster" {
   cidr_block = var.network

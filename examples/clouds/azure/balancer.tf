@@ -1,5 +1,5 @@
-# A Standard Load Balancer that sends clients to the nodes on which the module serves.
-# It keeps the connections to a node that died: clients need a time-out or TCP keepalive.
+# A Standard Load Balancer that sends clients to the nodes that pass Havre's health check.
+# It does not close the connections to a failed node, so clients need a timeout or TCP keepalive.
 
 resource "azurerm_lb" "service" {
   name                = var.name

@@ -49,7 +49,7 @@ resource "azurerm_linux_virtual_machine" "machine" {
   os_disk {
     storage_account_type = "Premium_LRS"
     disk_size_gb         = each.key == "witness" ? 30 : var.disk_gb
-    caching              = "ReadOnly" # no write waits in the cache of a host that may die
+    caching              = "ReadOnly" # a write cache would be lost if the host failed
   }
 
   source_image_reference {

@@ -12,7 +12,7 @@ terraform {
 }
 
 variable "subscription_id" {
-  description = "The subscription in which everything is made."
+  description = "The subscription in which all resources are created."
   type        = string
 }
 

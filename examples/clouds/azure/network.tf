@@ -1,4 +1,4 @@
-# One subnet across the zones, and who may reach the machines.
+# One subnet across the zones, and the firewall rules of the machines.
 
 resource "azurerm_resource_group" "cluster" {
   name     = var.name
@@ -59,7 +59,7 @@ resource "azurerm_network_security_rule" "others" {
   destination_port_ranges     = each.value.ports
 }
 
-# Azure's own rules would open every port to the whole network.
+# Deny all other traffic, because Azure's default rules open every port to the whole network.
 resource "azurerm_network_security_rule" "nobody_else" {
   name                        = "nobody-else"
   resource_group_name         = azurerm_resource_group.cluster.name

@@ -1,4 +1,4 @@
-# What is the same in every cloud: machines, addresses, Havre's ports, and cluster.xml.
+# The definitions that all clouds share: machines, addresses, Havre's ports, and cluster.xml.
 
 variable "network" {
   type = string
@@ -17,7 +17,7 @@ variable "zones" {
 }
 
 locals {
-  # Each machine has a quarter of the network; the fourth is free for clients.
+  # Each of the three machines gets a quarter of the network. The last quarter is free for clients.
   machines = {
     for index, name in ["node1", "node2", "witness"] : name => {
       zone    = var.zones[index]

@@ -1,5 +1,6 @@
-# An internal passthrough balancer that sends clients to the nodes on which the module serves.
-# Packets keep the balancer's address as their destination: the application must listen on all.
+# An internal passthrough balancer that sends clients to the nodes that pass Havre's health check.
+# Packets keep the balancer's address as their destination, so the application must listen on all
+# addresses.
 
 resource "google_compute_instance_group" "node" {
   for_each  = module.cluster.nodes
@@ -35,7 +36,7 @@ resource "google_compute_region_backend_service" "nodes" {
     }
   }
 
-  # Connections to a node that died go to the other one, which resets them.
+  # Connections to a failed node are sent to the other node, which resets them.
   connection_tracking_policy {
     connection_persistence_on_unhealthy_backends = "NEVER_PERSIST"
   }

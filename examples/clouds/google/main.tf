@@ -12,7 +12,7 @@ terraform {
 }
 
 variable "project" {
-  description = "The project in which everything is made."
+  description = "The project in which all resources are created."
   type        = string
 }
 

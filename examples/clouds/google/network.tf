@@ -1,4 +1,4 @@
-# One subnet across the zones, and who may reach the machines.
+# One subnet across the zones, and the firewall rules of the machines.
 
 resource "google_compute_network" "cluster" {
   name                    = var.name

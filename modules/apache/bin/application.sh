@@ -1,7 +1,8 @@
 # shellcheck shell=sh
-# What this module knows of Apache; read by services.sh.
+# The Apache-specific functions of this module. services.sh sources this file.
 # Variables, from <user><var> of userconfig.xml:
-#   CHECK_ADDRESS  where the checker asks, default localhost          PORT  on which port
+#   CHECK_ADDRESS  the address that the checker connects to, default localhost
+#   PORT           the port that the checker connects to, default 80
 
 keep_installed apache2 httpd
 

@@ -1,8 +1,8 @@
 <!DOCTYPE safe>
-<!-- Apache on all nodes, behind one address.
-     Fill in VIRTUAL_IP; `havre module config` says whether the other values fit your nodes. -->
+<!-- Apache on all nodes, behind one virtual IP address.
+     Fill in VIRTUAL_IP. `havre module config` checks the other values against your nodes. -->
 <safe>
-  <!-- The names that distributions use; what is installed counts. Services of yours may follow. -->
+  <!-- Alternative service names; only installed ones are used. You may append your services. -->
   <macro name="SERVICES" value="apache2, httpd"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="PORT" value="80"/>
@@ -20,7 +20,7 @@
         </interface>
       </interface_list>
       <loadbalancing_list>
-        <!-- A client keeps its node: shared by the client's address. Other ports are denied. -->
+        <!-- Balances by client address, so a client stays on one node. Other ports are denied. -->
         <group name="web">
           <rule port="%PORT%" proto="tcp" filter="on_addr"/>
           <rule port="%TLS_PORT%" proto="tcp" filter="on_addr"/>
@@ -28,11 +28,11 @@
       </loadbalancing_list>
     </vip>
     <errd>
-      <!-- The end of the server is noticed at once. -->
+      <!-- Detects immediately that the server has exited. -->
       <proc name="apache2" nameregex="^(apache2|httpd)$" class="both" action="restart"/>
     </errd>
     <check>
-      <!-- Asks the server, and so notices one that hangs. -->
+      <!-- Probes the server to detect a hang. -->
       <custom ident="apache" when="both" exec="check_services" action="restart" interval="5"/>
     </check>
     <user>

@@ -1,6 +1,7 @@
 #!/bin/sh
-# The application of test guests and containers, a CGI program of busybox's httpd:
-# "numbers?7" stores 7 durably in /data, "numbers" lists all. The last line says that it has worked.
+# The application that runs in test guests and containers: a CGI program for busybox's httpd.
+# "numbers?7" stores 7 durably in /data, and "numbers" lists all stored numbers. A last line of
+# "done" indicates success.
 
 printf 'Content-Type: text/plain\r\n\r\n'
 cd /data/numbers || exit

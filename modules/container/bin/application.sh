@@ -1,6 +1,7 @@
 # shellcheck shell=sh
-# Containers as a guest (guests.sh). They exist on both nodes; the module starts and stops them.
-# shellcheck disable=SC2046,SC2086 # lists of containers' names, which have no blanks
+# Runs containers as a guest (see guests.sh). The containers must already exist on both nodes. The
+# module only starts and stops them.
+# shellcheck disable=SC2046,SC2086 # lists of container names, which contain no spaces
 . "${0%/*}/guests.sh"
 
 case ${ENGINE:-}:${KIND:-} in
@@ -10,10 +11,10 @@ case ${ENGINE:-}:${KIND:-} in
             "compose, or docker with container or compose"
         ;;
 esac
-# Podman would take this for a sign that Havre's unit is the containers' own, and keep its monitors
-# there.
+# If INVOCATION_ID is set, Podman assumes that Havre's unit belongs to the containers, and keeps its
+# monitor processes in that unit.
 unset INVOCATION_ID
-# Every program for compose files puts labels with this beginning on its containers.
+# Every compose implementation puts labels with this prefix on its containers.
 COMPOSE_LABEL=com.docker.compose
 
 # Prints the template $1 for each of the containers $2...
@@ -43,7 +44,7 @@ compose_label() {
     inspect "{{index .Config.Labels \"$COMPOSE_LABEL.$1\"}}" $2
 }
 
-# Gives the command $2... to compose, for the project $1 and the files from which it was made.
+# Runs the compose command $2... for the project $1, with the files that created the project.
 compose() (
     project=$1 member=$(members "$1" | head -n 1)
     shift
@@ -57,11 +58,11 @@ END
     timeout -k 1 "${COMPOSE_LIMIT_S:-0}" $program -p "$project" "$@" </dev/null
 )
 
-# Prints "NAME STATE EXIT-STATUS PROCESS" for each container. Docker begins names with a slash.
+# Prints "NAME STATE EXIT-STATUS PID" for each container. Removes Docker's leading slash from names.
 states() {
     inspect '{{.Name}} {{.State.Status}} {{.State.ExitCode}} {{.State.Pid}}' $(containers) |
         while read -r container state status process; do
-            # Podman keeps state and number of a process whose end its monitor has not seen.
+            # Podman reports a stale state and PID if its monitor missed the exit of the process.
             case $state in
                 running | paused | stopping) [ -n "$(birth_of "$process")" ] || state=gone ;;
             esac
@@ -69,7 +70,8 @@ states() {
         done
 }
 
-# Prints the first process of each container that runs; the others end with it.
+# Prints the PID of the init process of each running container. When that process exits, the
+# container's other processes are killed.
 first_processes() {
     states 2>/dev/null | awk '$2 ~ /^(running|paused|stopping)$/ { print $4 }'
 }
@@ -94,7 +96,7 @@ guest_start() {
     containers >"$NOTES/names"
 }
 
-# Each container has the time that it was made with (--stop-timeout, stop_grace_period).
+# Each container gets the stop timeout that it was created with (--stop-timeout, stop_grace_period).
 guest_stop() {
     end=$(($(seconds_since_boot) + STOP_LIMIT_S))
     for each in $(items_of "$NAMES" | tac); do
@@ -109,7 +111,8 @@ guest_stop() {
 
 guest_kill() {
     noted_processes containers | kill_all
-    # Also if nothing runs: the engine then removes mounts and rules, and corrects its states.
+    # Run `stop` even if no process is left, so that the engine removes its mounts and firewall
+    # rules and updates the containers' states.
     in_time "$ENGINE" stop -t 0 $(containers) >/dev/null 2>&1
 }
 
@@ -118,7 +121,8 @@ guest_is_gone() {
 }
 
 guest_has_ended() {
-    # The engine is asked only when a process is missing: it costs more than the rest of a check.
+    # Query the engine only if a process is missing, because the query costs more than the rest of
+    # the check.
     [ "$(noted_processes containers | wc -l)" -lt "$(wc -l <"$NOTES/names")" ] || return 1
     note_containers
     states 2>/dev/null | while read -r container state status _; do

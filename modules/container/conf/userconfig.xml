@@ -1,23 +1,23 @@
 <!DOCTYPE safe>
-<!-- Containers of Podman or Docker on a pair of nodes.
-     Fill in the first three; `havre module config` says whether the other values fit. -->
+<!-- Podman or Docker containers on a pair of nodes.
+     Fill in the first three macros. `havre module config` checks the other values. -->
 <safe>
-  <!-- Containers or pods in the order of their start, with commas; or a compose project. -->
+  <!-- Comma-separated containers or pods, in start order; or the name of a compose project. -->
   <macro name="NAMES" value="NAMES_TO_BE_DEFINED"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
-  <!-- Holds the volumes. -->
+  <!-- The replicated directory that holds the volumes. -->
   <macro name="DIRECTORY" value="DIRECTORY_TO_BE_DEFINED"/>
   <!-- podman or docker. -->
   <macro name="ENGINE" value="podman"/>
-  <!-- What NAMES are: container, pod or compose. -->
+  <!-- What NAMES refers to: container, pod or compose. -->
   <macro name="KIND" value="container"/>
-  <!-- Asked besides the containers' own health checks: http://ADDRESS/PAGE or none. -->
+  <!-- A probe in addition to the containers' own health checks: http://ADDRESS/PAGE or none. -->
   <macro name="PROBE" value="none"/>
-  <!-- Volumes that need not follow (caches), by their paths in the container, with commas. -->
+  <!-- Comma-separated container paths of volumes that need no replication, such as caches. -->
   <macro name="LOCAL_VOLUMES" value=""/>
-  <!-- Containers that may end with exit status 0, with commas. -->
+  <!-- Comma-separated containers that are allowed to exit with status 0. -->
   <macro name="ONE_SHOT" value=""/>
-  <!-- Seconds until the first answer, and of silence after it; then a restart follows. -->
+  <!-- Seconds without a response that cause a restart: during start-up, and afterwards. -->
   <macro name="BOOT_LIMIT_S" value="300"/>
   <macro name="SILENCE_LIMIT_S" value="30"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
@@ -39,7 +39,7 @@
     <check>
       <custom ident="containers" when="prim" exec="check_guest" action="restart" interval="3"/>
     </check>
-    <!-- The checker has waited long enough when it fails. -->
+    <!-- Act without further delay, because the checker fails only after the limits above. -->
     <failover period="500" handle_time="500"/>
     <user starttimeout="900">
       <var name="NAMES" value="%NAMES%"/>

@@ -1,11 +1,11 @@
 <!DOCTYPE safe>
-<!-- Nodes that share one address: any services that a machine's service manager runs.
+<!-- Runs any system services on all nodes, behind one virtual IP address.
      Fill in the two values marked TO_BE_DEFINED, then: havre config check conf/userconfig.xml -->
 <safe>
-  <!-- Names of the services in the order of their start, separated by commas. -->
+  <!-- Comma-separated service names, in start order. -->
   <macro name="SERVICES" value="SERVICES_TO_BE_DEFINED"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
-  <!-- Optional: a command of the shell that asks the application, so that a hang is noticed. -->
+  <!-- Optional: a shell command that probes the application to detect a hang. -->
   <macro name="CHECK" value=""/>
   <service mode="farm" boot="auto" onstartfailure="stop">
     <farm>
@@ -20,7 +20,7 @@
         </interface>
       </interface_list>
       <loadbalancing_list>
-        <!-- A client keeps its node: shared by the client's address. Other ports are denied. -->
+        <!-- Balances by client address, so a client stays on one node. Other ports are denied. -->
         <group name="web">
           <rule port="80" proto="tcp" filter="on_addr"/>
           <rule port="443" proto="tcp" filter="on_addr"/>
@@ -28,7 +28,7 @@
       </loadbalancing_list>
     </vip>
     <check>
-      <!-- Fails when a service does not run, or CHECK fails: all are started again, in order. -->
+      <!-- Restarts all services in order if one of them is not running, or if CHECK fails. -->
       <custom ident="services" when="both" exec="check_services" action="restart" interval="5"/>
     </check>
     <user>

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# What this module knows of Firebird; read by services.sh.
+# The Firebird-specific functions of this module. services.sh sources this file.
 # Variables, from <user><var> of userconfig.xml:
-#   FIREBIRD_ETC  the directory of firebird.conf; default: that of Debian, Red Hat or the makers
+#   FIREBIRD_ETC  the directory of firebird.conf; by default the Debian, Red Hat or upstream path
 
 keep_installed firebird3.0 firebird4.0 firebird
 
@@ -12,7 +12,7 @@ if [ -z "${FIREBIRD_ETC:-}" ]; then
     done
 fi
 
-# Prints the lines NAME=VALUE of the file $1 there.
+# Prints the settings of the file $1 in FIREBIRD_ETC as NAME=VALUE lines.
 settings_of() {
     sed 's/#.*//; s/^[[:space:]]*//; s/[[:space:]]*$//; s/"//g' "$FIREBIRD_ETC/$1" |
         sed -n 's/[[:space:]]*=[[:space:]]*/=/p'
@@ -24,8 +24,9 @@ setting() {
     printf '%s\n' "${value:-${2:-}}"
 }
 
-# The checker has no account: to refuse it, the server must read its database of accounts. Logins
-# that fail less than 8 s apart are answered late, so the checker's interval is longer.
+# Logs in with an account that does not exist. To reject the login, the server must read its
+# security database. Firebird delays failed logins that are less than 8 s apart, so the checker's
+# interval is longer than that.
 application_answers() {
     host=$(setting RemoteBindAddress localhost)
     case $host in *:*) host="[$host]" ;; esac

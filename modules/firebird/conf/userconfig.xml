@@ -1,13 +1,13 @@
 <!DOCTYPE safe>
 <!-- Firebird on a pair of nodes.
-     Fill in VIRTUAL_IP; `havre module config` says whether the other values fit your nodes. -->
+     Fill in VIRTUAL_IP. `havre module config` checks the other values against your nodes. -->
 <safe>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
-  <!-- Holds the databases, and that of the accounts. -->
+  <!-- Holds the databases, including the security database. -->
   <macro name="DIRECTORY" value="/var/lib/firebird"/>
-  <!-- The names that distributions use; what is installed counts. Services of yours may follow. -->
+  <!-- Alternative service names; only installed ones are used. You may append your services. -->
   <macro name="SERVICES" value="firebird3.0, firebird4.0, firebird"/>
-  <!-- yes: allow settings with which the server confirms what it has not yet written. -->
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
   <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
@@ -26,11 +26,11 @@
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <errd>
-      <!-- The end of the server is noticed at once. -->
+      <!-- Detects immediately that the server has exited. -->
       <proc name="firebird" class="prim" action="restart"/>
     </errd>
     <check>
-      <!-- Asks the server, and so notices one that hangs. -->
+      <!-- Probes the server to detect a hang. -->
       <custom ident="firebird" when="prim" exec="check_services" action="restart" interval="10"/>
     </check>
     <user>

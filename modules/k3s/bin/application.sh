@@ -1,11 +1,12 @@
 # shellcheck shell=sh
-# A K3s server with its pods as a guest (guests.sh). Pods outlive the service, so they are ended
-# here. k3s-killall.sh is not used: some versions delete what is mounted in the data directory.
+# Runs a K3s server and its pods as a guest (see guests.sh). Pods keep running when the service
+# stops, so this file stops them. k3s-killall.sh is not used, because some versions of it delete
+# file systems that are mounted in the data directory.
 . "${0%/*}/guests.sh"
 
 PATH=$PATH:/usr/local/bin
 export K3S_DATA_DIR="$DIRECTORY"
-# Seconds that pods get to end after SIGTERM; Kubernetes gives them as many by default.
+# Seconds that pods get to exit after SIGTERM. The default is the same as in Kubernetes.
 POD_LIMIT_S=${POD_LIMIT_S:-30}
 
 pod_processes() {
@@ -21,7 +22,8 @@ kill_pods() {
     pods_are_gone
 }
 
-# Mounts of the kubelet would show the replicated directory of this run to the pods of the next.
+# Unmounts the kubelet's volumes. Otherwise the pods of the next run would see the stale mount of
+# the replicated directory.
 release_volumes() {
     awk '$2 ~ "^/var/lib/kubelet/pods/" { print $2 }' /proc/self/mounts | sort -r |
         xargs -r umount --lazy
@@ -36,7 +38,7 @@ guest_start() {
 
 guest_stop() {
     service_stop "$SERVICES"
-    # As an engine does, only the first process of each container is told.
+    # Send SIGTERM only to the init process of each container, as a container engine does.
     for process in $(pod_processes); do
         ! grep -qsE '^NSpid:.*[[:space:]]1$' "/proc/$process/status" || kill "$process"
     done

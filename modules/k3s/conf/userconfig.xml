@@ -1,16 +1,16 @@
 <!DOCTYPE safe>
-<!-- A K3s server that moves between a pair of nodes. Untried with K3s itself: see README.md.
-     Fill in VIRTUAL_IP; `havre module config` says whether the other values fit. -->
+<!-- A K3s server that fails over between two nodes. Untested with K3s itself: see README.md.
+     Fill in VIRTUAL_IP. `havre module config` checks the other values. -->
 <safe>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <!-- K3s's data-dir. -->
   <macro name="DIRECTORY" value="/var/lib/rancher/k3s"/>
-  <!-- Its unit. -->
+  <!-- K3s's systemd unit. -->
   <macro name="SERVICES" value="k3s"/>
-  <!-- Seconds until the first answer, and of silence after it; then a restart follows. -->
+  <!-- Seconds without a response that cause a restart: during start-up, and afterwards. -->
   <macro name="BOOT_LIMIT_S" value="600"/>
   <macro name="SILENCE_LIMIT_S" value="60"/>
-  <!-- yes: allow settings with which K3s confirms what it has not yet written. -->
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
   <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
@@ -33,7 +33,7 @@
     <check>
       <custom ident="k3s" when="prim" exec="check_guest" action="restart" interval="3"/>
     </check>
-    <!-- The checker has waited long enough when it fails. -->
+    <!-- Act without further delay, because the checker fails only after the limits above. -->
     <failover period="500" handle_time="500"/>
     <user starttimeout="900">
       <var name="VIRTUAL_IP" value="%VIRTUAL_IP%"/>

@@ -1,13 +1,14 @@
 # shellcheck shell=sh
-# A virtual machine as a guest (guests.sh). libvirt.sh or qemu.sh, as MANAGER says, defines:
+# Runs a virtual machine as a guest (see guests.sh). MANAGER selects libvirt.sh or qemu.sh. Each of
+# those files defines:
 #   DEFINITION          the file that describes the machine
 #   machine_start, machine_process, machine_state, machine_press_button, machine_release
-#   machine_resets      prints a line at each reboot, until the machine ends
-#   agent_answers
-#   require_manager, definition_facts   for confcheck
+#   machine_resets      prints a line at each reboot, until the machine exits
+#   agent_answers       probes qemu-guest-agent
+#   require_manager, definition_facts   used by confcheck
 . "${0%/*}/guests.sh"
 
-# Answers of virsh and qemu-img are read.
+# The scripts parse the output of virsh and qemu-img, so it must not be translated.
 export LC_ALL=C
 case ${MANAGER:-} in
     libvirt) . "${0%/*}/libvirt.sh" ;;
@@ -15,8 +16,9 @@ case ${MANAGER:-} in
     *) fail "MANAGER is \"${MANAGER:-}\": set it to libvirt or qemu" ;;
 esac
 
-# Files may have come or changed since the module was configured. A guest that has never run is
-# refused for their faults; later only a warning is given, because a takeover must go on.
+# Runs confcheck again if the definition is new or has changed, because that can happen after the
+# module was configured. Errors prevent the guest's first start. At later starts they are only
+# warnings, because they must not block a failover.
 check_files() {
     accepted=$DIRECTORY/.$GUEST.accepted
     sum=$(cksum <"$DEFINITION")
@@ -34,7 +36,8 @@ guest_start() {
     [ -r "$DEFINITION" ] || fail "there is no $DEFINITION: start on the node that has the guest"
     check_files
     machine_start || fail "$GUEST does not start: see above"
-    # A guest that reboots gets the time of a boot again, unless it does so again and again.
+    # After a reboot, BOOT_LIMIT_S applies again. This happens only if the guest has responded since
+    # its previous boot, so a reboot loop is still detected.
     (
         machine_resets | while read -r _; do
             rm "$NOTES/answered" && rm -f "$NOTES/silent"
@@ -55,7 +58,8 @@ guest_answers() {
     case $state in
         running*) [ "${PROBE:-}" != agent ] || agent_answers ;;
         *)
-            # This is no boot, so the shorter limit counts; from now on, if a boot came before.
+            # A guest that is not running is not booting, so SILENCE_LIMIT_S applies. If the guest
+            # was booting until now, restart the timer.
             [ -e "$NOTES/answered" ] || rm -f "$NOTES/silent"
             : >"$NOTES/answered"
             echo "QEMU: ${state:-silent}"
@@ -64,7 +68,8 @@ guest_answers() {
     esac
 }
 
-# The button is pressed again and again: a guest that boots or dozes misses the first time.
+# Presses the power button once. The caller repeats this, because a guest that is booting or asleep
+# misses the first press.
 press_and_wait() {
     machine_press_button >/dev/null 2>&1
     wait_until 2 guest_is_gone

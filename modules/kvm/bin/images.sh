@@ -1,18 +1,20 @@
 # shellcheck shell=sh
 # Checks of disk images, for confcheck.
 
-# Prints the number of $3 bytes at offset $2 of the file $1, least significant first; 0 beyond it.
+# Prints the $3-byte number at offset $2 of the file $1, or 0 if the file is too short. $4 is the
+# byte order (default: little).
 number_at() {
     number=$(od -An --endian="${4:-little}" -t "u$3" -j "$2" -N "$3" -- "$1" 2>/dev/null)
     echo $((${number:-0}))
 }
 
-# Whether the file $1 has the text $3 at offset $2.
+# Succeeds if the file $1 has the text $3 at offset $2.
 has_text() {
     [ "$(tail -c "+$(($2 + 1))" -- "$1" | head -c ${#3} | tr -d '\000')" = "$3" ]
 }
 
-# Prints how many bytes a raw image needs by what its beginning says; 0 if that is nothing known.
+# Prints the size in bytes that the partition table or superblock of the raw image $1 declares.
+# Prints 0 if the format is unknown.
 # Source: UEFI specification, chapter 5 (GPT and MBR); the superblocks of ext4 and XFS.
 bytes_promised() {
     if has_text "$1" 512 'EFI PART'; then
@@ -31,7 +33,8 @@ bytes_promised() {
 partitions_end() {
     most=0
     for entry in 446 462 478 494; do
-        # The boot sector of FAT or NTFS has the same mark, and code or text in this place.
+        # A FAT or NTFS boot sector has the same signature as an MBR, but code or text at this
+        # offset.
         case $(number_at "$1" $entry 1) in 0 | 128) ;; *) most=0 && break ;; esac
         end=$(($(number_at "$1" $((entry + 8)) 4) + $(number_at "$1" $((entry + 12)) 4)))
         most=$((end > most ? end : most))
@@ -40,7 +43,7 @@ partitions_end() {
 }
 
 refuse_incomplete() {
-    refuse "$1 is half copied or damaged ($2): copy it again while the guest is off;" \
+    refuse "$1 is incomplete or damaged ($2): copy it again while the guest is off;" \
         "if the other node has the good one, remove the guest's files here"
 }
 
@@ -60,30 +63,32 @@ require_whole_raw() {
 require_whole_qcow2() {
     said=$(in_time qemu-img check --force-share -f qcow2 -- "$1" 2>&1)
     case $? in
-        # 3: clusters that nothing uses, as after a power cut.
+        # Status 3 means leaked clusters, which are normal after a power cut.
         0 | 3) ;;
         124) warn "$1 is too large to be checked now; run: qemu-img check $1" ;;
         *) refuse_incomplete "$1" "qemu-img check: $(printf '%s\n' "$said" | head -n 1)" ;;
     esac
 }
 
-# Prints the name of a program that has the file $1 open for writing, Havre aside.
+# Prints the name of a program, other than Havre, that has the file $1 open for writing.
 writer_of() {
     pattern=$(printf '%s\n' "$1" | sed 's/[][*?\\]/\\&/g')
     find /proc/[0-9]*/fd -lname "$pattern" -perm -u+w -printf '%h/../comm\n' 2>/dev/null |
         xargs -r cat 2>/dev/null | grep -v -m 1 -e '^havre' -e '^exe$'
 }
 
-# Prints what `about`, the words of qemu-img info, says of $1.
+# Prints the field $1 from $about, which holds the output of qemu-img info.
 told() {
     printf '%s\n' "$about" | sed -n "s/^ *$1: //p" | head -n 1
 }
 
-# Checks the image $2, which is $1, and those that it builds on. $3: its format, if known.
+# Checks the image $2 and its backing files. $1 describes the image in messages. $3 is its format,
+# if known.
 require_image() {
     require_replicated "$1" "$2"
     set -- "$1" "$(realpath -m -- "$2")" "${3:-}" "${4:-0}"
-    # A secondary's copy changes all the time; the primary checks the original.
+    # Skip the remaining checks on a secondary, whose copy changes constantly. The primary runs
+    # them.
     [ -w "$DIRECTORY" ] || return 0
     if ! [ -f "$2" ] || [ "$4" -gt 200 ]; then
         refuse "$1, $2, is no file or builds on itself: copy it there, or correct its name"

@@ -1,6 +1,7 @@
 # shellcheck shell=sh
-# The machine under libvirt (see application.sh). It is a transient domain: libvirt knows it only
-# while it runs, so nobody can start it on the secondary or from an old definition.
+# Runs the virtual machine under libvirt (see application.sh). The machine is a transient domain, so
+# libvirt knows it only while it runs. It therefore cannot be started on the secondary, or from an
+# outdated definition.
 
 DEFINITION=$DIRECTORY/$GUEST.xml
 TPM_STATES=/var/lib/libvirt/swtpm
@@ -13,14 +14,15 @@ virt-guest-shutdown.target"
     virsh --quiet create "$DEFINITION"
 }
 
-# Without libvirt, which may hang.
+# Prints QEMU's PID. Does not query libvirt, because libvirt may hang.
 machine_process() {
     pid=$(cat "/run/libvirt/qemu/$GUEST.pid" 2>/dev/null) || return 0
     ! grep -qsF "guest=$GUEST," "/proc/$pid"/task/*/cmdline || echo "$pid"
 }
 
 machine_state() {
-    # Whoever updates libvirt does not want the guest restarted for it.
+    # If libvirt does not respond, assume "running", so that updating libvirt does not restart the
+    # guest.
     state=$(in_time virsh --quiet domstate --reason --domain "$GUEST" 2>/dev/null) || state=running
     echo "$state"
 }
@@ -29,14 +31,15 @@ machine_press_button() {
     in_time virsh shutdown --mode acpi --domain "$GUEST"
 }
 
-# libvirt gives the images back to their owner a moment after QEMU has ended; this waits for it.
+# Waits until libvirt has restored the ownership of the images, which happens shortly after QEMU
+# exits.
 machine_release() {
     ! [ -e "/run/libvirt/qemu/$GUEST.xml" ] ||
         in_time virsh destroy --domain "$GUEST" >/dev/null 2>&1
 }
 
 machine_resets() {
-    # virsh loses its connection when libvirt is restarted.
+    # Reconnect in a loop, because virsh loses its connection when libvirt is restarted.
     machine=$(machine_process)
     while [ -n "$machine" ] && [ "$(machine_process)" = "$machine" ]; do
         stdbuf -oL virsh event --domain "$GUEST" --event reboot --loop --timeout 600 &
@@ -45,7 +48,8 @@ machine_resets() {
     done | grep --line-buffered "'reboot'"
 }
 
-# The agent tells the time. A direct question to it would mark the domain as tainted.
+# Probes the agent by requesting the guest's time. A direct agent command would mark the domain as
+# tainted.
 agent_answers() {
     in_time virsh domtime --domain "$GUEST" >/dev/null && return
     echo "qemu-guest-agent in the guest is silent"
@@ -62,7 +66,8 @@ require_manager() {
     found "libvirt $LIBVIRT_VERSION"
     same "QEMU version" "$(echo "$versions" | grep hypervisor | version_in 2)"
     remedy="run here (it stops nothing, and keeps the disks): virsh undefine --keep-nvram $GUEST"
-    # libvirt deletes a TPM's state with the definition, and when a guest without one shuts down.
+    # libvirt deletes a TPM's state when the guest is undefined, and when a transient guest shuts
+    # down.
     if in_time virsh dumpxml --inactive --domain "$GUEST" 2>/dev/null | grep -q '<tpm'; then
         remedy="shut it down, back up $TPM_STATES, and run here (it keeps the disks and the TPM):"
         remedy="$remedy virsh undefine --keep-nvram --keep-tpm $GUEST"
@@ -83,19 +88,19 @@ in_definition() {
     xmllint --nonet --xpath "$1" "$DEFINITION" 2>/dev/null
 }
 
-# Prints the fact $1 for each node that the XPath $2 selects.
+# Prints a line "$1 VALUE" for each XML node that the XPath $2 selects.
 facts_of() {
     for at in $(seq "$(in_definition "count($2)")"); do
         printf '%s %s\n' "$1" "$(in_definition "string(($2)[$at])")"
     done
 }
 
-# Prints the fault $2... if the XPath $1 holds.
+# Prints the line "fault $2..." if the XPath expression $1 is true.
 fault_if() {
     [ "$(in_definition "boolean($1)")" = false ] || { shift && printf 'fault %s\n' "$*"; }
 }
 
-# swtpm syncs its state if that is one file, and not if it is a directory.
+# swtpm syncs its state if the state is a single file, but not if it is a directory.
 # Source: libvirt, src/qemu/qemu_tpm.c; swtpm, swtpm_nvstore_dir.c and swtpm_nvstore_linear_file.c.
 tpm_facts() {
     fault_if "//tpm/backend[@type!='emulator']" "its TPM belongs to one node: use" \
@@ -106,7 +111,7 @@ tpm_facts() {
         "time the guest stops: add persistent_state='yes' to the <backend> of the <tpm>"
     state=$(in_definition "string($tpm/source/@path)")
     kind=$(in_definition "string($tpm/source/@type)")
-    # An older libvirt ignores the <source> without a word.
+    # Before version 10.10, libvirt silently ignores the <source>.
     if [ -z "$state" ] || is_older "$LIBVIRT_VERSION" 10.10; then
         state=$TPM_STATES/$(in_definition "string(/domain/uuid)") kind=dir
     fi

@@ -1,6 +1,6 @@
-# Turns QEMU's options, one a line, into the facts that confcheck judges. Source: qemu(1).
+# Converts QEMU's options, one per line, into "KIND VALUE" lines for confcheck. Source: qemu(1).
 
-# Reads KEY=VALUE,... into `key`; two commas stand for one.
+# Parses KEY=VALUE,... into the array `key`. A doubled comma is a literal comma.
 function read_keys(text,    parts, count, at, name) {
     split("", key)
     gsub(/,,/, "\n", text)

@@ -1,11 +1,12 @@
 # shellcheck shell=sh
-# The machine under plain QEMU (see application.sh). QEMU is a child of the start script, so Havre
-# itself kills it when the node loses its right to run.
+# Runs the virtual machine under plain QEMU (see application.sh). QEMU is a child of the start
+# script, so Havre itself kills QEMU when the node loses its lease.
 
 DEFINITION=$DIRECTORY/$GUEST.args
 QEMU=${QEMU:-$(first_program "qemu-system-$(uname -m)" /usr/libexec/qemu-kvm)}
 
-# Prints the definition's lines "-OPTION VALUE", without what editors add.
+# Prints the "-OPTION VALUE" lines of the definition, without a byte order mark, comments or
+# surrounding white space.
 options() {
     sed '1s/^\xEF\xBB\xBF//; s/^[[:space:]]*//; s/[[:space:]]*$//; /^#/d; /^$/d; s/^--/-/' \
         "$DEFINITION"
@@ -13,7 +14,7 @@ options() {
 
 machine_start() (
     set -- -name "$GUEST" -accel "$ACCELERATOR" -display none -daemonize -pidfile "$NOTES/pid" \
-        -qmp "unix:$NOTES/orders,server=on,wait=off" -qmp "unix:$NOTES/events,server=on,wait=off"
+        -qmp "unix:$NOTES/orders,server=on,wait=off" -qmp "unix:$NOTES/events,server=on,wait=off" # Stored name.
     while read -r option value; do
         set -- "$@" "$option" ${value:+"$value"}
     done <<END
@@ -29,8 +30,9 @@ machine_process() {
     noted_processes machine
 }
 
-# Sends the lines $3... to the socket $1, and prints the first answer that contains $2. QEMU drops
-# what it has not answered when a connection is half closed, so it stays open until then.
+# Sends the lines $3... to the socket $1, and prints the first reply that contains $2. The
+# connection stays open until that reply arrives, because QEMU drops pending requests when a
+# connection is half closed.
 converse() (
     socket=$1 wanted=$2 answers=$NOTES/answers.$$
     shift 2
@@ -48,7 +50,7 @@ converse() (
 GREETING='{"execute":"qmp_capabilities"}'
 
 order() {
-    converse orders havre "$GREETING" "{\"execute\":\"$1\",\"id\":\"havre\"}"
+    converse orders havre "$GREETING" "{\"execute\":\"$1\",\"id\":\"havre\"}" # Stored name.
 }
 
 machine_state() {
@@ -68,7 +70,7 @@ machine_resets() {
         grep --line-buffered '"RESET"'
 }
 
-# The number tells this answer from one to an earlier question.
+# The PID is the request's ID, which distinguishes the reply from replies to earlier requests.
 agent_answers() {
     converse agent ": $$}" "{\"execute\":\"guest-sync\",\"arguments\":{\"id\":$$}}" >/dev/null &&
         return

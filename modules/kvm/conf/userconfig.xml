@@ -1,22 +1,22 @@
 <!DOCTYPE safe>
-<!-- A virtual machine on a pair of nodes. It takes its own address along.
-     Fill in GUEST; `havre module config` says whether the other values fit. -->
+<!-- A virtual machine on a pair of nodes. The guest keeps its own IP address.
+     Fill in GUEST. `havre module config` checks the other values. -->
 <safe>
   <macro name="GUEST" value="GUEST_TO_BE_DEFINED"/>
-  <!-- Holds the disk images and the definition. -->
+  <!-- Holds the disk images and the guest's definition. -->
   <macro name="DIRECTORY" value="/var/lib/libvirt/images/%GUEST%"/>
-  <!-- libvirt: the definition is GUEST.xml; qemu: it is GUEST.args. -->
+  <!-- libvirt (the definition is GUEST.xml) or qemu (the definition is GUEST.args). -->
   <macro name="MANAGER" value="libvirt"/>
   <!-- Bridges that the guest uses, separated by commas; or none. -->
   <macro name="BRIDGES" value="br0"/>
   <!-- kvm, or tcg for software emulation. -->
   <macro name="ACCELERATOR" value="kvm"/>
-  <!-- How the guest shows that it lives: agent, http://ADDRESS/PAGE, ping:ADDRESS or none. -->
+  <!-- How the checker probes the guest: agent, http://ADDRESS/PAGE, ping:ADDRESS or none. -->
   <macro name="PROBE" value="agent"/>
-  <!-- Seconds until the first answer, and of silence after it; then a restart follows. -->
+  <!-- Seconds without a response that cause a restart: during start-up, and afterwards. -->
   <macro name="BOOT_LIMIT_S" value="600"/>
   <macro name="SILENCE_LIMIT_S" value="120"/>
-  <!-- yes: allow settings with which the guest's TPM confirms what it has not yet written. -->
+  <!-- yes: allow settings with which a failover can lose recent changes to the guest's TPM. -->
   <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
@@ -28,7 +28,7 @@
     <check>
       <custom ident="guest" when="prim" exec="check_guest" action="restart" interval="3"/>
     </check>
-    <!-- The checker has waited long enough when it fails. -->
+    <!-- Act without further delay, because the checker fails only after the limits above. -->
     <failover period="500" handle_time="500"/>
     <user starttimeout="900">
       <var name="GUEST" value="%GUEST%"/>

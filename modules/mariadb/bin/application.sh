@@ -1,16 +1,17 @@
 # shellcheck shell=sh
-# What this module knows of MariaDB and MySQL; read by services.sh.
+# The functions of this module that are specific to MariaDB and MySQL. services.sh sources this
+# file.
 # Variables, from <user><var> of userconfig.xml:
-#   MYSQL_CONF  the file of settings, if the service runs the server with --defaults-file
+#   MYSQL_CONF  the option file, if the service runs the server with --defaults-file
 
 keep_installed mariadb mysql mysqld
 
-# Red Hat keeps the server outside of the path.
+# Red Hat installs the server outside PATH.
 SERVER=$(first_program mariadbd mysqld /usr/libexec/mariadbd /usr/libexec/mysqld)
 ADMIN=$(first_program mariadb-admin mysqladmin)
 
-# Prints the server's options as NAME=VALUE. `--help` would add the defaults, but it writes into the
-# data directory.
+# Prints the server's configured options as NAME=VALUE. `--help` would also print the defaults, but
+# is not used because it writes to the data directory.
 options() {
     "$SERVER" ${MYSQL_CONF:+"--defaults-file=$MYSQL_CONF"} --print-defaults |
         sed '1d; s/^--//; s/ *$//; s/ --/\n/g' |
@@ -32,7 +33,7 @@ look_at_server() {
     DATA=$(setting datadir /var/lib/mysql)
 }
 
-# Prints why this server must not open the data, if so.
+# Prints an error if the data directory belongs to the other product or to a newer version.
 objection_to_data() {
     maker=$PRODUCT
     ! [ -e "$DATA/aria_log_control" ] || maker=MariaDB
@@ -45,7 +46,7 @@ objection_to_data() {
     fi
 }
 
-# The other node may have been updated since the configuration was checked.
+# Checks the data again, because the other node may have been upgraded since confcheck ran.
 before_start() {
     look_at_server
     objection=$(objection_to_data)
@@ -53,7 +54,7 @@ before_start() {
 }
 
 # `ping` also succeeds if the server refuses the login, or has too many connections. The client's
-# own settings are left out: they may name another server.
+# option files are ignored, because they may name another server.
 application_answers() {
     socket=$(setting socket)
     in_time "$ADMIN" --no-defaults ${socket:+"--socket=$socket"} ping

@@ -1,12 +1,12 @@
 <!DOCTYPE safe>
-<!-- A pair of nodes with one primary: any services that a machine's service manager runs.
+<!-- Runs any system services on the primary of a pair of nodes.
      Fill in the three values marked TO_BE_DEFINED, then: havre config check conf/userconfig.xml -->
 <safe>
-  <!-- Names of the services in the order of their start, separated by commas. -->
+  <!-- Comma-separated service names, in start order. -->
   <macro name="SERVICES" value="SERVICES_TO_BE_DEFINED"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="DIRECTORY" value="DIRECTORY_TO_BE_DEFINED"/>
-  <!-- Optional: a command of the shell that asks the application, so that a hang is noticed. -->
+  <!-- Optional: a shell command that probes the application to detect a hang. -->
   <macro name="CHECK" value=""/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
@@ -25,7 +25,7 @@
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>
-      <!-- Fails when a service does not run, or CHECK fails: all are started again, in order. -->
+      <!-- Restarts all services in order if one of them is not running, or if CHECK fails. -->
       <custom ident="services" when="prim" exec="check_services" action="restart" interval="5"/>
     </check>
     <user>

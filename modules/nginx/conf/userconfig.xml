@@ -22,14 +22,14 @@
       <replicated dir="%SITE%" mode="read_only"/>
     </rfs>
     <errd>
-      <!-- The main process, which start_prim marks: its end is noticed at once. -->
+      <!-- Detects immediately that the master process has exited. start_prim sets the marker. -->
       <proc name="nginx" argregex="SAFEMODULE=%SAFEMODULE%;" class="prim" action="restart"/>
     </errd>
     <check>
       <tcp ident="nginx" when="prim">
         <to addr="%VIRTUAL_IP%" port="%PORT%" interval="10" timeout="5"/>
       </tcp>
-      <!-- Asks the server, and so notices one that hangs. -->
+      <!-- Probes the server to detect a hang. -->
       <custom ident="answer" when="prim" exec="check_answer" action="restart" interval="5"/>
     </check>
     <user>

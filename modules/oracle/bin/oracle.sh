@@ -1,15 +1,16 @@
 # shellcheck shell=sh
-# Functions of this module's scripts; read by them with ".". Untested: see README.md.
+# Functions for this module's scripts, which source this file. Untested: see README.md.
 # Variables, from <user><var> of userconfig.xml:
-#   ORACLE_SID   the instance                   LISTENER  its listener, default LISTENER
-#   ORACLE_HOME  default: as /etc/oratab says
+#   ORACLE_SID   the instance
+#   LISTENER     the instance's listener, default LISTENER
+#   ORACLE_HOME  by default, taken from /etc/oratab
 . "${0%/*}/common.sh"
 
 LISTENER=${LISTENER:-LISTENER}
-# Seconds; the module's own limit for stop scripts (nicestoptimeout) should be longer.
+# In seconds. Keep it below the module's timeout for stop scripts (nicestoptimeout).
 STOP_LIMIT_S=${STOP_LIMIT_S:-240}
 
-# Prints the field $1 of the instance's line SID:HOME:Y|N.
+# Prints the field $1 of the instance's line in /etc/oratab (SID:HOME:Y|N).
 oratab() {
     awk -F : -v field="$1" '$1 == ENVIRON["ORACLE_SID"] { print $field; exit }' /etc/oratab
 } 2>/dev/null
@@ -22,15 +23,15 @@ if [ -z "$ORACLE_HOME" ] || ! OWNER=$(stat -L -c %U "$ORACLE_HOME/bin/oracle" 2>
         "correct ORACLE_SID, or install Oracle here and add the line $ORACLE_SID:HOME:N"
 fi
 
-# Runs the program $2... of the home as its owner, for up to $1 seconds (0: no limit). Without a
-# login session, what it starts stays the module's, which Havre can kill.
+# Runs the program $2... from ORACLE_HOME as Oracle's owner, for up to $1 seconds (0: no limit). No
+# login session is opened, so the processes still belong to the module and Havre can kill them.
 oracle() (
     limit=$1 program=$2
     shift 2
     cd / && timeout -k 5 "$limit" runuser -u "$OWNER" -- "$ORACLE_HOME/bin/$program" "$@"
 )
 
-# Gives the statements $2... as SYSDBA, within $1 seconds.
+# Runs the statements $2... as SYSDBA, for up to $1 seconds.
 sql() (
     limit=$1
     shift
@@ -43,7 +44,7 @@ instance_status() {
     sql "${ORACLE_LIMIT_S:-30}" "SELECT status FROM v\$instance;"
 }
 
-# Prints the numbers of the instance's background processes and sessions.
+# Prints the PIDs of the instance's background processes and sessions.
 instance_processes() {
     pgrep -u "$OWNER" -f "^((ora|db|xe)_[a-z0-9]+_|oracle)$ORACLE_SID( |\$)"
 }

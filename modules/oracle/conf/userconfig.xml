@@ -1,13 +1,13 @@
 <!DOCTYPE safe>
 <!-- Oracle Database (untested: see README.md) on a pair of nodes.
-     Fill in VIRTUAL_IP; `havre module config` says whether the other values fit your nodes. -->
+     Fill in VIRTUAL_IP. `havre module config` checks the other values against your nodes. -->
 <safe>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
-  <!-- The instance; /etc/oratab names its home. -->
+  <!-- The instance. Its ORACLE_HOME is read from /etc/oratab. -->
   <macro name="ORACLE_SID" value="ORCL"/>
   <!-- Holds data files, control files, redo logs and the parameter file. -->
   <macro name="DIRECTORY" value="/u01/app/oracle/oradata"/>
-  <!-- yes: allow settings with which the server confirms what it has not yet written. -->
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
   <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
@@ -26,12 +26,12 @@
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <errd>
-      <!-- The end of the server is noticed at once. -->
+      <!-- Detects immediately that the server has exited. -->
       <proc name="pmon" nameregex="_pmon_" argregex="_pmon_%ORACLE_SID% *$"
             class="prim" action="restart"/>
     </errd>
     <check>
-      <!-- Asks the server, and so notices one that hangs. -->
+      <!-- Probes the server to detect a hang. -->
       <custom ident="oracle" when="prim" exec="check_oracle" action="restart" interval="10"/>
     </check>
     <user>

@@ -1,24 +1,28 @@
 # shellcheck shell=sh
-# Functions of this module's scripts; read by them with ".".
+# Functions for this module's scripts, which source this file.
 # Variables, from <user><var> of userconfig.xml:
-#   PGDATA  data directory, replicated          PGBIN   directory of pg_ctl
-#   PGPORT  port, default 5432                  PGCONF  postgresql.conf; none: that in PGDATA
-#   PGOWNER system user, default postgres       PGSOCKETS directory of the sockets
-#   PGLOG   where the server writes until its own log is open
+#   PGDATA     the data directory, replicated
+#   PGBIN      the directory of pg_ctl
+#   PGPORT     the port, default 5432
+#   PGCONF     the path of postgresql.conf, by default in PGDATA
+#   PGOWNER    the system user, default postgres
+#   PGSOCKETS  the directory of the sockets
+#   PGLOG      the file that the server logs to until its own log is open
 . "${0%/*}/common.sh"
 
 PGPORT=${PGPORT:-5432}
 PGOWNER=${PGOWNER:-postgres}
 PGSOCKETS=${PGSOCKETS:-/var/run/postgresql}
 PGLOG=${PGLOG:-/var/log/postgresql/havre-${SAFEMODULE:-module}.log}
-# Seconds; the module's own limit for stop scripts (nicestoptimeout) should be longer.
+# In seconds. Keep PGSTOP_LIMIT_S below the module's timeout for stop scripts (nicestoptimeout).
 PGSTART_LIMIT_S=${PGSTART_LIMIT_S:-300}
 PGSTOP_LIMIT_S=${PGSTOP_LIMIT_S:-60}
 
 [ -n "${PGDATA:-}" ] || fail "PGDATA is not set: add <var name=\"PGDATA\" .../> to <user>"
 [ -x "${PGBIN:-}/pg_ctl" ] || fail "no pg_ctl in PGBIN=\"${PGBIN:-}\": is PostgreSQL installed?"
 
-# Runs a command as the owner of the data. From "/": the owner may not read where we stand.
+# Runs a command as the owner of the data. Changes to "/" first, because the owner may be unable to
+# read the current directory.
 as_owner() {
     cd / || fail "cannot change to /"
     if [ "$(id -un)" = "$PGOWNER" ]; then
@@ -28,8 +32,8 @@ as_owner() {
     fi
 }
 
-# Prints the numbers of all processes of PostgreSQL that work on this data on this node. Two nodes
-# may share one machine: the other node's processes are in another network namespace.
+# Prints the PIDs of all PostgreSQL processes that use PGDATA on this node. Only this network
+# namespace is searched, because two nodes may share one machine.
 processes() {
     data=$(readlink -f "$PGDATA") || return 0
     find /proc/[0-9]* -maxdepth 1 -name cwd -lname "$data" 2>/dev/null | while read -r cwd; do
@@ -40,8 +44,8 @@ processes() {
     done
 }
 
-# Prints the units of the service manager, Havre's own aside, in which such processes run: it may
-# start them again.
+# Prints the systemd units, other than Havre's, that contain those processes. systemd could restart
+# the server unless these units are stopped.
 units() {
     for process in $(processes); do
         sed -n 's,^[01]:[^:]*:.*/\([^/]*\.service\)$,\1,p' "/proc/$process/cgroup" 2>/dev/null
@@ -50,15 +54,15 @@ units() {
     done
 }
 
-# Prints the number of the server's process, if it runs on this node. The file postmaster.pid is
-# replicated: it may name a process of the other node, or a dead one.
+# Prints the PID of the postmaster, if it runs on this node. The PID is verified, because
+# postmaster.pid is replicated and may name a process of the other node, or a dead process.
 server_pid() {
     [ -r "$PGDATA/postmaster.pid" ] || return 1
     named=$(sed -n 1p "$PGDATA/postmaster.pid")
     processes | grep -x "$named"
 }
 
-# Waits for up to $1 seconds until no process works on this data.
+# Waits for up to $1 seconds until no process uses PGDATA.
 wait_for_end() {
     left=$1
     while [ -n "$(processes)" ]; do

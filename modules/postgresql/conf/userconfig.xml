@@ -24,14 +24,14 @@
       <replicated dir="%PGDATA%" mode="read_only"/>
     </rfs>
     <errd>
-      <!-- The server's main process, known by its data: its end is noticed at once. -->
+      <!-- Detects immediately that the postmaster for this data directory has exited. -->
       <proc name="postgres" argregex="data_directory=%PGDATA%( |$)" class="prim" action="restart"/>
     </errd>
     <check>
       <tcp ident="postgresql" when="prim">
         <to addr="%VIRTUAL_IP%" port="%PGPORT%" interval="10" timeout="5"/>
       </tcp>
-      <!-- Asks the server, and so notices one that hangs. -->
+      <!-- Probes the server to detect a hang. -->
       <custom ident="answer" when="prim" exec="check_answer" action="restart" interval="5"/>
     </check>
     <user>

@@ -1,11 +1,11 @@
 # shellcheck shell=sh
-# What this module knows of Redis and Valkey; read by services.sh.
+# The functions of this module that are specific to Redis and Valkey. services.sh sources this file.
 # Variables, from <user><var> of userconfig.xml:
-#   REDIS_CONF  the file of settings; default: that in the command of the service
+#   REDIS_CONF  the configuration file; by default, the file named in the service's command line
 
 keep_installed redis-server redis valkey-server valkey
 
-# Prints the settings of the file $1 and of those that it includes, up to $2 levels deep.
+# Prints the settings of the file $1 and of the files that it includes, up to $2 levels deep.
 settings_of() {
     [ "$2" -gt 0 ] || return 0
     sed 's/[[:space:]]*$//; s/^[[:space:]]*//; /^#/d; /^$/d' "$1" | tr -d "\"'" |
@@ -24,25 +24,26 @@ setting() {
     printf '%s\n' "${value:-${2:-}}"
 }
 
-# Prints the commands of those services that are such servers.
+# Prints the command line of each service in SERVICES that is a Redis or Valkey server.
 server_commands() {
     for unit in $(in_order); do unit_command "$unit"; done | grep -E '^[^ ]*(redis|valkey)-server '
 }
 
-# Sets SERVER, CLIENT, REDIS_CONF, SETTINGS and DATA; fails if no service is such a server.
+# Sets SERVER, CLIENT, REDIS_CONF, SETTINGS and DATA. Fails if no service is Redis or Valkey.
 look_at_server() {
     command=$(server_commands | head -n 1)
     [ -n "$command" ] || return 1
     SERVER=${command%% *}
     CLIENT=${SERVER%-server}-cli
     REDIS_CONF=${REDIS_CONF:-$(printf '%s\n' "$command" | cut -d ' ' -f 2)}
-    # Options in the command count more than the file.
+    # Command-line options override the configuration file.
     SETTINGS=$(settings_of "$REDIS_CONF" 8; printf '%s\n' "$command" | sed 's/ --/\n/g')
     DATA=$(setting dir /)
 }
 
-# With `appendonly yes` the server reads only its log. Without one it starts empty, and later writes
-# over the snapshot. A snapshot without keys has less than 97 bytes.
+# Refuses a start that would lose keys. With `appendonly yes` the server loads only its append-only
+# file. If that file is missing, the server starts empty and later overwrites the snapshot. A
+# snapshot without keys is smaller than 97 bytes.
 before_start() {
     look_at_server || return 0
     snapshot=$DATA/$(setting dbfilename dump.rdb)
@@ -54,7 +55,7 @@ before_start() {
     fi
 }
 
-# The client also succeeds if the answer is NOAUTH, LOADING or BUSY.
+# The client also succeeds if the reply is NOAUTH, LOADING or BUSY.
 application_answers() {
     look_at_server || return 0
     if [ -n "$(setting unixsocket)" ]; then

@@ -1,13 +1,13 @@
 <!DOCTYPE safe>
 <!-- Redis or Valkey on a pair of nodes.
-     Fill in VIRTUAL_IP; `havre module config` says whether the other values fit your nodes. -->
+     Fill in VIRTUAL_IP. `havre module config` checks the other values against your nodes. -->
 <safe>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
-  <!-- Valkey's is /var/lib/valkey. -->
+  <!-- The data directory. For Valkey, use /var/lib/valkey. -->
   <macro name="DIRECTORY" value="/var/lib/redis"/>
-  <!-- The names that distributions use; what is installed counts. Services of yours may follow. -->
+  <!-- Alternative service names; only installed ones are used. You may append your services. -->
   <macro name="SERVICES" value="redis-server, redis, valkey-server, valkey"/>
-  <!-- yes: allow settings with which the server confirms what it has not yet written. -->
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
   <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
@@ -26,11 +26,11 @@
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <errd>
-      <!-- The end of the server is noticed at once. -->
+      <!-- Detects immediately that the server has exited. -->
       <proc name="redis-server" nameregex="^(redis|valkey)-server$" class="prim" action="restart"/>
     </errd>
     <check>
-      <!-- Asks the server, and so notices one that hangs. -->
+      <!-- Probes the server to detect a hang. -->
       <custom ident="redis" when="prim" exec="check_services" action="restart" interval="5"/>
     </check>
     <user>

@@ -1,11 +1,12 @@
 # shellcheck shell=sh
-# What this module knows of Samba; read by services.sh.
+# The Samba-specific functions of this module. services.sh sources this file.
 # Variables, from <user><var> of userconfig.xml:
-#   VIRTUAL_IP  where the checker asks          PORT  on which port, default 445
+#   VIRTUAL_IP  the address that the checker connects to
+#   PORT        the port that the checker connects to, default 445
 
 keep_installed smbd smb
 
-# A session without a name; the server may refuse it.
+# Opens an anonymous session. A refused login counts as a response.
 application_answers() {
     said=$(in_time smbclient -N -U % -I "$VIRTUAL_IP" -p "${PORT:-445}" \
         '//server/IPC$' -c exit </dev/null 2>&1)

@@ -1,13 +1,13 @@
 <!DOCTYPE safe>
 <!-- A file server with Samba on a pair of nodes.
-     Fill in VIRTUAL_IP; `havre module config` says whether the other values fit your nodes. -->
+     Fill in VIRTUAL_IP. `havre module config` checks the other values against your nodes. -->
 <safe>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <!-- Holds the folders of the shares. -->
   <macro name="DIRECTORY" value="/srv/samba"/>
-  <!-- The names that distributions use; what is installed counts. Services of yours may follow. -->
+  <!-- Alternative service names; only installed ones are used. You may append your services. -->
   <macro name="SERVICES" value="smbd, smb"/>
-  <!-- yes: allow settings with which the server confirms what it has not yet written. -->
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
   <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
@@ -31,11 +31,11 @@
       </replicated>
     </rfs>
     <errd>
-      <!-- The end of the server is noticed at once. -->
+      <!-- Detects immediately that the server has exited. -->
       <proc name="smbd" class="prim" action="restart"/>
     </errd>
     <check>
-      <!-- Asks the server, and so notices one that hangs. -->
+      <!-- Probes the server to detect a hang. -->
       <custom ident="samba" when="prim" exec="check_services" action="restart" interval="5"/>
     </check>
     <user>

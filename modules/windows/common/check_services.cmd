@@ -1,5 +1,6 @@
 @echo off
-rem The checker: all SERVICES run, and check_command.cmd succeeds if there is one.
+rem The checker. Fails if one of the SERVICES is not running, or if the optional check_command.cmd
+rem fails.
 "%SAFE%havre.exe" application check
 if not %errorlevel%==0 exit /b 1
 if exist "%~dp0check_command.cmd" call "%~dp0check_command.cmd"

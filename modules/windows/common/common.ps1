@@ -1,8 +1,8 @@
-# What the PowerShell scripts share. Written for Windows PowerShell 5.1.
+# Functions that the PowerShell scripts share. Written for Windows PowerShell 5.1.
 $ErrorActionPreference = 'Stop'
 $ProgressPreference = 'SilentlyContinue'
 
-# A confcheck names every fault, and ends with: exit $Refusals
+# The number of errors. A confcheck reports every error, and ends with: exit $Refusals
 $script:Refusals = 0
 
 function Deny-Node([string] $Reason) {
@@ -10,7 +10,7 @@ function Deny-Node([string] $Reason) {
     $script:Refusals++
 }
 
-# Havre compares these lines between the nodes.
+# Reports a value that must be equal on all nodes. Havre compares these lines.
 function Write-Same([string] $What, [string] $Value) {
     "same: $What = $Value"
 }
@@ -24,12 +24,13 @@ function Get-FirstService {
     ($env:SERVICES -split ',')[0].Trim()
 }
 
-# The values of a key of HKEY_LOCAL_MACHINE; nothing if there is no such key.
+# Returns the values of a key under HKEY_LOCAL_MACHINE, or nothing if the key does not exist.
 function Get-Key([string] $Path) {
     Get-ItemProperty -LiteralPath "HKLM:\$Path" -ErrorAction SilentlyContinue
 }
 
-# By the name alone: only the primary has the files. DIRECTORIES is a list with | between paths.
+# Returns whether the path is in DIRECTORIES, a list of paths separated by |. Compares only the
+# names, because only the primary has the files.
 function Test-Replicated([string] $Path) {
     $inner = $Path.Replace('/', '\') + '\'
     foreach ($directory in $env:DIRECTORIES.Split('|')) {
@@ -45,7 +46,8 @@ function Assert-Replicated([string] $What, [string] $Path) {
     }
 }
 
-# Rights on files are kept as numbers, and a local user has another number on each node.
+# Refuses a service that runs as a local user. File permissions are stored as SIDs, and a local user
+# has a different SID on each node.
 function Assert-SharedAccount([string] $Service) {
     $account = [string] (Get-Key "SYSTEM\CurrentControlSet\Services\$Service").ObjectName
     if ($account.Split('\')[0] -in '.', $env:COMPUTERNAME) {

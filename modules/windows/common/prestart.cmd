@@ -1,5 +1,5 @@
 @echo off
-rem Before the module starts: no service of it may run on this node.
+rem Runs before the module starts. Ensures that none of the module's services runs on this node.
 "%SAFE%havre.exe" application stop
 "%SAFE%havre.exe" application kill
 exit /b %errorlevel%

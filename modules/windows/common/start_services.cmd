@@ -1,4 +1,4 @@
 @echo off
-rem A mirror's start_prim, a farm's start_both: the SERVICES start in their order.
+rem The start_prim of a mirror, or the start_both of a farm. Starts the SERVICES in order.
 "%SAFE%havre.exe" application start
 exit /b %errorlevel%

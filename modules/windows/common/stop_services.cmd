@@ -1,6 +1,6 @@
 @echo off
-rem A mirror's stop_prim, a farm's stop_both: the SERVICES stop in reverse order.
-rem Arguments: [force] FROM TO ACTION; "force" comes in a second call and kills.
+rem The stop_prim of a mirror, or the stop_both of a farm. Stops the SERVICES in reverse order.
+rem Arguments: [force] FROM TO ACTION. A second call with "force" kills what still runs.
 set how=stop
 if "%~1"=="force" set how=kill
 "%SAFE%havre.exe" application %how%

@@ -1,7 +1,7 @@
 <!DOCTYPE safe>
-<!-- Any services of Windows on all nodes, behind a load balancer. -->
+<!-- Any Windows services on all nodes, behind a load balancer. -->
 <safe>
-  <!-- Names of the services in the order of their start, separated by commas. -->
+  <!-- Comma-separated service names, in start order. -->
   <macro name="SERVICES" value="SERVICES_TO_BE_DEFINED"/>
   <service mode="farm" boot="auto" onstartfailure="stop">
     <farm>

@@ -1,4 +1,5 @@
-# Refuses a node on which the guest is missing, differs, or could run without Havre.
+# Refuses a node on which the guest is missing, is defined differently, or could start without
+# Havre.
 . "$PSScriptRoot\guest.ps1"
 
 $guest = Get-Guest

@@ -1,7 +1,7 @@
-# The guest VM_NAME of this node.
+# Functions that manage the guest VM_NAME on this node.
 . "$PSScriptRoot\common.ps1"
 
-# Get-VM -Name would take * and [ ] in the name for a pattern.
+# Get-VM -Name is not used, because it treats * and [ ] in the name as wildcards.
 function Get-Guest {
     $found = @(Get-VM | Where-Object { $_.Name -eq $env:VM_NAME })
     if ($found.Count -ne 1) {
@@ -10,8 +10,8 @@ function Get-Guest {
     $found[0]
 }
 
-# Memory that was saved or paused here does not fit disks that the other node has changed since.
-# A state ends in Critical while the disks are away.
+# Turns the guest off and discards its saved or paused memory, because the other node may have
+# changed the disks since. 'Off*' also matches OffCritical, the state while the disks are missing.
 function Stop-GuestAtOnce {
     $guest = Get-Guest
     if ($guest.State -like '*Saved*') {
@@ -21,7 +21,8 @@ function Stop-GuestAtOnce {
     }
 }
 
-# A checkpoint is known to one node only: the other would start from the disk beneath it.
+# Requires replicated disks without checkpoints. Only one node would know of a checkpoint, so the
+# other node would boot from the outdated parent disk.
 function Assert-Disks($Guest) {
     $paths = @(Get-VMHardDiskDrive -VM $Guest | ForEach-Object { [string] $_.Path })
     if (-not $paths) { Deny-Node 'the guest has no disk: add it with Add-VMHardDiskDrive' }

@@ -6,7 +6,8 @@ $guest = Get-Guest
 Assert-Disks $guest
 if ($Refusals) { exit 1 }
 
-# A guest opens its disks with an account of its own, which is another one on each node.
+# Grant access at each start, because the guest opens its disks with a per-VM account that differs
+# between the nodes.
 foreach ($disk in Get-VMHardDiskDrive -VM $guest) {
     icacls.exe $disk.Path /grant "NT VIRTUAL MACHINE\$($guest.Id):(F)" /Q
     if ($LASTEXITCODE -ne 0) { exit 1 }

@@ -1,5 +1,5 @@
 # Shuts the guest down.
-# Arguments: [force] FROM TO ACTION; "force" comes in a second call and switches it off.
+# Arguments: [force] FROM TO ACTION. A second call with "force" turns the guest off.
 . "$PSScriptRoot\guest.ps1"
 
 $guest = Get-Guest

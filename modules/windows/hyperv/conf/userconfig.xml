@@ -1,8 +1,8 @@
 <!DOCTYPE safe>
-<!-- One guest of Hyper-V on a pair of nodes. It brings its own address. -->
+<!-- One Hyper-V guest on a pair of nodes. The guest keeps its own IP address. -->
 <safe>
   <macro name="VM_NAME" value="VM_NAME_TO_BE_DEFINED"/>
-  <!-- Holds the guest's disks, and not its configuration. -->
+  <!-- Holds the guest's disks. The guest's configuration must be elsewhere. -->
   <macro name="DIRECTORY" value="DIRECTORY_TO_BE_DEFINED"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">

@@ -1,4 +1,4 @@
-# The checker that asks for URL. Windows answers 503 for an application pool that has stopped.
+# The checker that requests URL. Windows returns status 503 if the application pool has stopped.
 . "$PSScriptRoot\common.ps1"
 
 $request = [Net.WebRequest]::Create($env:URL)
@@ -8,7 +8,7 @@ $request.Timeout = 30000
 try {
     $request.GetResponse().Close()
 } catch {
-    # A page that asks for a login is served too.
+    # A status below 500, such as a login prompt, shows that the site works.
     $cause = $_.Exception.GetBaseException()
     if (-not $cause.Response -or [int] $cause.Response.StatusCode -ge 500) {
         "${env:URL}: $($cause.Message)"

@@ -1,4 +1,4 @@
-# Refuses a node without IIS, or with other sites than the rest of the farm.
+# Refuses a node that has no IIS, or whose sites differ from those of the other nodes.
 . "$PSScriptRoot\common.ps1"
 
 Assert-Services

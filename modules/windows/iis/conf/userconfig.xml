@@ -3,7 +3,7 @@
 <safe>
   <macro name="SERVICES" value="W3SVC"/>
   <macro name="PORT" value="80"/>
-  <!-- The page that the checker asks for. -->
+  <!-- The page that the checker requests. -->
   <macro name="URL" value="http://localhost:%PORT%/"/>
   <service mode="farm" boot="auto" onstartfailure="stop">
     <farm>

@@ -1,7 +1,7 @@
 <!DOCTYPE safe>
-<!-- Any services of Windows on a pair of nodes with one primary. -->
+<!-- Any Windows services on a pair of nodes with one primary. -->
 <safe>
-  <!-- Names of the services in the order of their start, separated by commas. -->
+  <!-- Comma-separated service names, in start order. -->
   <macro name="SERVICES" value="SERVICES_TO_BE_DEFINED"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="DIRECTORY" value="DIRECTORY_TO_BE_DEFINED"/>

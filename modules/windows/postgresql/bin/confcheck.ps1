@@ -13,7 +13,7 @@ Assert-Replicated 'the data directory' $data
 Assert-SharedAccount $service
 Write-Same 'PostgreSQL version' ((& $program --version) -replace '^\D*(\d+).*', '$1')
 
-# The last setting counts. Only a node that has the files can tell.
+# The last value of a setting wins. On a node without the files, this check finds nothing.
 $lines = 'postgresql.conf', 'postgresql.auto.conf' |
     ForEach-Object { Get-Content -LiteralPath "$data\$_" -ErrorAction SilentlyContinue }
 foreach ($setting in 'fsync', 'synchronous_commit', 'full_page_writes') {

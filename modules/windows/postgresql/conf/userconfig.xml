@@ -1,5 +1,5 @@
 <!DOCTYPE safe>
-<!-- PostgreSQL on a pair of nodes, as EDB's installer lays it out. -->
+<!-- PostgreSQL on a pair of nodes, with the paths of EDB's installer. -->
 <safe>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="VERSION" value="17"/>

@@ -1,4 +1,4 @@
-# The checker that notices an instance which runs but does not answer.
+# The checker that detects an instance that is running but does not respond.
 . "$PSScriptRoot\common.ps1"
 
 $instance = (Get-FirstService) -replace '^MSSQL\$'
@@ -11,7 +11,7 @@ try {
     $query.CommandText = 'SELECT 1'
     $null = $query.ExecuteScalar()
 } catch {
-    # These are answers too: login refused, upgrade under way, single-user mode.
+    # These errors count as responses: login refused, upgrade in progress, single-user mode.
     $cause = $_.Exception.GetBaseException()
     if ($cause.Number -notin 18456, 18401, 18461) {
         "$source does not answer: $($cause.Message)"

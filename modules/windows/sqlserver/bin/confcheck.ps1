@@ -1,4 +1,4 @@
-# Refuses a node on which the instance could not open the databases of the other.
+# Refuses a node whose instance could not open the other node's databases.
 . "$PSScriptRoot\common.ps1"
 
 Assert-Services
@@ -11,7 +11,7 @@ if (-not $id) {
     exit $Refusals
 }
 
-# A later build upgrades the databases when it opens them.
+# The builds must match, because a newer build upgrades the databases when it opens them.
 $setup = Get-Key "$top\$id\Setup"
 Write-Same 'SQL Server build' $setup.PatchLevel
 Write-Same 'SQL Server edition' $setup.Edition

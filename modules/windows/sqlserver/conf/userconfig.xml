@@ -1,7 +1,7 @@
 <!DOCTYPE safe>
 <!-- One instance of Microsoft SQL Server on a pair of nodes. -->
 <safe>
-  <!-- The instance's service first: MSSQLSERVER,SQLSERVERAGENT or MSSQL$NAME. -->
+  <!-- List the instance's service first, for example MSSQLSERVER,SQLSERVERAGENT or MSSQL$NAME. -->
   <macro name="SERVICES" value="MSSQLSERVER"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="DIRECTORY" value="C:\Program Files\Microsoft SQL Server\MSSQL16.MSSQLSERVER\MSSQL\DATA"/>
